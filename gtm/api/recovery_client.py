@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StaleWrite
 from gtm.model.recovery_run import RecoveryRun, RecoveryState, RecoveryStep
-from gtm.recovery_plans.run.messages import (
+from gtm.recovery.plans.run.messages import (
     HookLog,
     RecoveryPreview,
     RecoveryProgress,

@@ -57,9 +57,14 @@ from gtm.model.plan import RoutingPlan
 from gtm.model.readiness import RecoveryStatus, RefreshedChecks
 from gtm.model.recovery_run import RecoveryRun
 from gtm.model.revocations import RevocationPlan
-from gtm.recovery_plans.run.messages import HookLog, RecoveryPreview, RecoveryProgress, RecoveryRequest
+from gtm.recovery.plans.run.messages import HookLog, RecoveryPreview, RecoveryProgress, RecoveryRequest
+from gtm.recovery.switchover.messages import (
+    SwitchoverPlan,
+    SwitchoverProgress,
+    SwitchoverRequest,
+    SwitchoverStep,
+)
 from gtm.routing.simulation.impact import Loss, Outlook
-from gtm.switchover.messages import SwitchoverPlan, SwitchoverProgress, SwitchoverRequest, SwitchoverStep
 
 _Schema = Mapping[str, object]
 _REASON: _Schema = {"properties": {"reason": {"pattern": r"\S"}}, "required": ["reason"]}

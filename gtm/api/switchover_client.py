@@ -14,14 +14,14 @@ from msgspec.structs import replace
 
 from gtm.api.publication_wait import PublicationApi, wait_until_published
 from gtm.model.errors import ConfigError, GtmError, GuardRefused
-from gtm.retry import Backoff
-from gtm.switchover.messages import (
+from gtm.recovery.switchover.messages import (
     ClientEvent,
     SwitchoverPlan,
     SwitchoverProgress,
     SwitchoverRequest,
     SwitchoverStep,
 )
+from gtm.retry import Backoff
 
 SwitchoverCommand = Callable[[SwitchoverPlan], Awaitable[None]]
 """Promotes the plan's target. It raises GtmError if it fails; any other exception stops the run too."""

@@ -6,7 +6,7 @@ import os
 from contextlib import suppress
 
 from gtm.model.errors import GtmError
-from gtm.switchover.messages import SwitchoverPlan
+from gtm.recovery.switchover.messages import SwitchoverPlan
 
 _STDERR = 2
 

@@ -10,8 +10,8 @@ from gtm.model.ids import ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.outage import GateState
 from gtm.model.world import World
+from gtm.recovery.switchover.observation import Group, observe_groups
 from gtm.routing.single_active.commands import move_command
-from gtm.switchover.observation import Group, observe_groups
 
 
 def closed_without_etcd_incidents(world: World, facts: LocalProcessHealth) -> Iterator[Incident]:

@@ -51,7 +51,7 @@ from gtm.model.incident import Activity, Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.policy.analysis.workload_identity import unenforced_policy_alerts
-from gtm.recovery_plans.readiness.evidence import Observer
+from gtm.recovery.plans.readiness.evidence import Observer
 
 HEALTHY_PROCESS = LocalProcessHealth()
 MAX_PER_KIND = 10

@@ -8,9 +8,9 @@ from gtm.model.hook import DatabaseRole
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.readiness import PlanReadiness, ReadinessRecord
 from gtm.model.world import World
-from gtm.recovery_plans.readiness.evidence import Observer
-from gtm.recovery_plans.readiness.roles import Roles, current_roles
-from gtm.switchover.observation import Group, observe_groups
+from gtm.recovery.plans.readiness.evidence import Observer
+from gtm.recovery.plans.readiness.roles import Roles, current_roles
+from gtm.recovery.switchover.observation import Group, observe_groups
 
 _REFRESH = "`gtm recovery status --refresh`"
 _REACTION = "gtm closes and promotes nothing by itself."

@@ -12,7 +12,7 @@ from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.override import Action
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.switchover.observation import Group, observe_groups
+from gtm.recovery.switchover.observation import Group, observe_groups
 
 
 def leader_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:

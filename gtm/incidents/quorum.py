@@ -12,7 +12,7 @@ from gtm.model.expiry import CertificateUse
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan, SourceKind
 from gtm.model.world import World
-from gtm.recovery_plans.readiness.standbys import active_cluster
+from gtm.recovery.plans.readiness.standbys import active_cluster
 from gtm.routing.single_active.commands import run_command
 
 CHECKING_SITES = "gtm is checking the sites. The status shows the next step in a few seconds."

@@ -11,11 +11,11 @@ from gtm.model.recovery_run import RecoveryState
 from gtm.model.world import World
 from gtm.policy.analysis.denied_ports import denied_ports
 from gtm.policy.analysis.lockouts import served_lockouts
-from gtm.recovery_plans.readiness.evaluate import fleet_readiness
-from gtm.recovery_plans.readiness.evidence import Observer, max_age_s
-from gtm.recovery_plans.readiness.sites import describe
-from gtm.recovery_plans.readiness.standbys import unfinished_run
-from gtm.recovery_plans.run_advice import advise
+from gtm.recovery.plans.readiness.evaluate import fleet_readiness
+from gtm.recovery.plans.readiness.evidence import Observer, max_age_s
+from gtm.recovery.plans.readiness.sites import describe
+from gtm.recovery.plans.readiness.standbys import unfinished_run
+from gtm.recovery.plans.run_advice import advise
 
 _MIN_GRACE_S, _MAX_GRACE_S = 30.0, 300.0
 

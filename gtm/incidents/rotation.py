@@ -26,7 +26,7 @@ from gtm.model.ledger import ServiceLedger
 from gtm.model.plan import Liveness, RoutingPlan, ServicePlan
 from gtm.model.reason import Reason
 from gtm.model.world import World
-from gtm.recovery_plans.readiness.standbys import idle_standbys
+from gtm.recovery.plans.readiness.standbys import idle_standbys
 from gtm.routing.eligibility import ACCESSES, DELIBERATE_ABSENCES
 from gtm.routing.inputs.service import overrides_by_cluster
 from gtm.routing.timing.overload import overloaded_peers

@@ -13,10 +13,15 @@ from gtm.model.plan import RoutingPlan
 from gtm.model.recovery_run import RecoveryRun
 from gtm.model.single_active import Switchover, SwitchoverStage
 from gtm.model.world import World
-from gtm.recovery_plans.held_groups import advise_held, describe_run, run_of
-from gtm.switchover.advice import STAGE_DESCRIPTIONS, advise_switchover, advise_unfinished, best_target
-from gtm.switchover.machine import dns_wait_s
-from gtm.switchover.observation import Group, observe_groups
+from gtm.recovery.plans.held_groups import advise_held, describe_run, run_of
+from gtm.recovery.switchover.advice import (
+    STAGE_DESCRIPTIONS,
+    advise_switchover,
+    advise_unfinished,
+    best_target,
+)
+from gtm.recovery.switchover.machine import dns_wait_s
+from gtm.recovery.switchover.observation import Group, observe_groups
 
 _OVERDUE_S = 15.0
 """A stage that takes this long is an incident, because the operator's process may have died."""

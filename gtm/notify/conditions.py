@@ -19,7 +19,7 @@ from gtm.model.reason import Reason
 from gtm.model.syntax.humanize import join_names
 from gtm.model.world import World
 from gtm.notify.message import NotificationMessage, distinct_lines, one_line
-from gtm.recovery_plans.readiness.standbys import idle_standbys
+from gtm.recovery.plans.readiness.standbys import idle_standbys
 
 MAX_SERVICES = 1000
 """The most service names in one message."""

@@ -12,7 +12,7 @@ from gtm.api.recovery_client import RecoveryClient
 from gtm.lab.hooks import install_hook
 from gtm.lab.process import LAB_ID_VARIABLE
 from gtm.model.errors import GtmError
-from gtm.recovery_plans.run.messages import RecoveryProgress
+from gtm.recovery.plans.run.messages import RecoveryProgress
 from tests.database import guide
 from tests.database.fleet import DatabaseLab, replicated_postgres
 from tests.database.writers import CREATE_TABLE, pooled_writers

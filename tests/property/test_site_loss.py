@@ -5,7 +5,7 @@ from hypothesis import assume, given
 from hypothesis import strategies as st
 
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
-from gtm.recovery_plans.readiness.sites import recovery_status
+from gtm.recovery.plans.readiness.sites import recovery_status
 from gtm.routing.compute import replan
 from gtm.routing.simulation.losses import after_loss
 from tests.property.test_plan import FEW, worlds

@@ -17,13 +17,13 @@ from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.override import Action, Override
 from gtm.model.vote import AddressVote
 from gtm.monitor.witness.local_gateways import clusters_without_quorum
+from gtm.recovery.switchover.machine import is_abandoned, reopen
+from gtm.recovery.switchover.observation import observe_groups
 from gtm.rollout import commands
 from gtm.rollout.machine import advance
 from gtm.routing.inputs.fleet import fleet_inputs_of
 from gtm.routing.single_active.following import leader_changes
 from gtm.store import codec, keys
-from gtm.switchover.machine import is_abandoned, reopen
-from gtm.switchover.observation import observe_groups
 from tests.simulation import resources
 from tests.simulation.data_plane import DnsCompiler, Routes, XdsCompiler
 from tests.simulation.gateway_stats import load_report

@@ -12,8 +12,8 @@ from gtm.manager.outage import _evaluate
 from gtm.manager.outputs.local_answers import LocalCheckResults
 from gtm.model.outage import MemberHealth
 from gtm.model.vote import AddressVote
-from gtm.recovery_plans.readiness.evidence import Observer
-from gtm.recovery_plans.readiness.sites import recovery_status
+from gtm.recovery.plans.readiness.evidence import Observer
+from gtm.recovery.plans.readiness.sites import recovery_status
 from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.routing.simulation.loss_verdict import Cause
 from gtm.routing.simulation.site_loss import assess_loss

@@ -6,10 +6,10 @@ from itertools import dropwhile, groupby
 
 import pytest
 
+from gtm.recovery.switchover.machine import begin
+from gtm.recovery.switchover.messages import SwitchoverRequest
+from gtm.recovery.switchover.observation import observe_groups
 from gtm.store import keys
-from gtm.switchover.machine import begin
-from gtm.switchover.messages import SwitchoverRequest
-from gtm.switchover.observation import observe_groups
 from tests.simulation.fleet import Fleet
 from tests.simulation.resources import SERVICE
 from tests.simulation.scenario import Incident, Scenario, Site

@@ -4,9 +4,9 @@
 from msgspec.structs import replace
 
 from gtm.model.hook import DatabaseRole, HookResult, HookState
-from gtm.recovery_plans.readiness.evaluate import fleet_readiness
-from gtm.recovery_plans.readiness.evidence import ANY_OBSERVER
-from gtm.recovery_plans.readiness.schedule import hook_orders, next_record
+from gtm.recovery.plans.readiness.evaluate import fleet_readiness
+from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER
+from gtm.recovery.plans.readiness.schedule import hook_orders, next_record
 from gtm.store import codec, keys
 from gtm.store.fold import restore_world
 from tests.support.standby_fleet import FAILED, PASSED, SHOP, fleet, installed

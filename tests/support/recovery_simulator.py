@@ -12,10 +12,10 @@ from gtm.model.ids import ServiceKey
 from gtm.model.lineage import Lineage
 from gtm.model.readiness import ActiveSiteChecks, ReadinessRecord
 from gtm.model.single_active import GateReport
-from gtm.recovery_plans.run import machine
-from gtm.recovery_plans.run.messages import RecoveryRequest
-from gtm.recovery_plans.run.requests import decide
-from gtm.recovery_plans.run.transition import Evidence
+from gtm.recovery.plans.run import machine
+from gtm.recovery.plans.run.messages import RecoveryRequest
+from gtm.recovery.plans.run.requests import decide
+from gtm.recovery.plans.run.transition import Evidence
 from gtm.routing.compute import compute_plan
 from gtm.routing.simulation.scenarios import settle_ledgers
 from gtm.store import keys

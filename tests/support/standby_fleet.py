@@ -7,9 +7,9 @@ from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.persistent_map import Map
 from gtm.model.recovery_run import RecoveryRun
 from gtm.model.report import Served
-from gtm.recovery_plans.readiness.evaluate import fleet_readiness
-from gtm.recovery_plans.readiness.evidence import ANY_OBSERVER
-from gtm.recovery_plans.readiness.schedule import next_record
+from gtm.recovery.plans.readiness.evaluate import fleet_readiness
+from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER
+from gtm.recovery.plans.readiness.schedule import next_record
 from gtm.store import codec, hook_keys, keys
 from gtm.store.fold import restore_world
 from gtm.store.protocol import Put

@@ -44,7 +44,7 @@ from gtm.model.ids import DocumentKey, FractionOfOne, OverrideId, ServiceName, S
 from gtm.model.override import DRILL_PREFIX, TAKEOVER_PREFIX, Action, Override, is_address_or_host_name
 from gtm.model.syntax.target_address import canonical_ip_or_host_name
 from gtm.model.world import World
-from gtm.recovery_plans.readiness.sites import with_bound_services
+from gtm.recovery.plans.readiness.sites import with_bound_services
 from gtm.routing.guards.overrides import check_switch
 from gtm.routing.inputs.service import drainable_addresses, service_inputs_of
 from gtm.routing.simulation.impact import Outlook, forecast, forecast_for_services

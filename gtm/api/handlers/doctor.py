@@ -30,7 +30,7 @@ from gtm.incidents.peer_nodes import peer_incidents
 from gtm.model.errors import StoreUnavailable
 from gtm.model.expiry import RootOutlook
 from gtm.model.name_servers import NodeStatus
-from gtm.recovery_plans.readiness.sites import bound_services
+from gtm.recovery.plans.readiness.sites import bound_services
 from gtm.store.protocol import Member
 
 _FLEET_RULES = frozenset(

@@ -47,9 +47,9 @@ from gtm.model.ids import ClusterName, RequestsPerSecond, ServiceKey, ServiceNam
 from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.plan import RoutingPlan, ServicePlan, Source, SourceKind
 from gtm.model.world import World
-from gtm.recovery_plans.readiness.evaluate import fleet_readiness
-from gtm.recovery_plans.readiness.evidence import Observer
-from gtm.recovery_plans.readiness.sites import with_bound_services, with_recoveries
+from gtm.recovery.plans.readiness.evaluate import fleet_readiness
+from gtm.recovery.plans.readiness.evidence import Observer
+from gtm.recovery.plans.readiness.sites import with_bound_services, with_recoveries
 from gtm.routing import explain
 from gtm.routing.compute import replan
 from gtm.routing.explanation.distances import Distances, explained_plan

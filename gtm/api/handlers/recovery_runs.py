@@ -14,9 +14,9 @@ from gtm.control.views.dates import run_with_dates
 from gtm.control.writes.recovery_runs import log_tail, submit_request
 from gtm.drill.scenarios.url_secrets import redact_drill_title
 from gtm.model.recovery_run import RecoveryRun, RecoveryState
-from gtm.recovery_plans.run.messages import HookLog, RecoveryProgress, RecoveryRequest
-from gtm.recovery_plans.run.switchovers import unconfirmed_opening
-from gtm.recovery_plans.run_advice import advise
+from gtm.recovery.plans.run.messages import HookLog, RecoveryProgress, RecoveryRequest
+from gtm.recovery.plans.run.switchovers import unconfirmed_opening
+from gtm.recovery.plans.run_advice import advise
 
 
 class RecoveryRunHandlers:

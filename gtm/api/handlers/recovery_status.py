@@ -21,10 +21,10 @@ from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import ServiceKey
 from gtm.model.readiness import CheckStatus, PlanReadiness, ReadinessRecord
 from gtm.model.world import World
-from gtm.recovery_plans.readiness.roles import last_checks
-from gtm.recovery_plans.readiness.schedule import awaited_checks
-from gtm.recovery_plans.readiness.sites import recovery_status
-from gtm.recovery_plans.readiness.standbys import unfinished_run
+from gtm.recovery.plans.readiness.roles import last_checks
+from gtm.recovery.plans.readiness.schedule import awaited_checks
+from gtm.recovery.plans.readiness.sites import recovery_status
+from gtm.recovery.plans.readiness.standbys import unfinished_run
 
 
 class RecoveryReads:

@@ -11,7 +11,7 @@ from gtm.api.http.responses import error_response, json_response, read_body
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes.switchover import advance_switchover, begin_switchover
 from gtm.control.writes.target_checks import ChecksPending, TargetChecks
-from gtm.switchover.messages import SwitchoverRequest, SwitchoverStep
+from gtm.recovery.switchover.messages import SwitchoverRequest, SwitchoverStep
 
 
 class SwitchoverHandlers:

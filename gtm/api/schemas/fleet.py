@@ -37,9 +37,9 @@ from gtm.model.override import Override
 from gtm.model.plan import ServicePlan
 from gtm.model.readiness import BoundService
 from gtm.model.report import GatewayTrafficByListener, ServiceReport, SideTraffic
+from gtm.recovery.switchover.messages import SingleActiveRow
 from gtm.routing.target_status import TargetStatus
 from gtm.store.etcd.space import Database
-from gtm.switchover.messages import SingleActiveRow
 
 FlapPenalty = int
 """A flap damping penalty, which decays exponentially."""

@@ -33,8 +33,8 @@ from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.report import SUGGESTED_WORKERS
 from gtm.model.syntax.humanize import join_names
 from gtm.model.world import World
-from gtm.recovery_plans.readiness.evidence import Observer
-from gtm.recovery_plans.readiness.sites import without_outages_of
+from gtm.recovery.plans.readiness.evidence import Observer
+from gtm.recovery.plans.readiness.sites import without_outages_of
 from gtm.routing.calls import gateways_to_restart
 from gtm.routing.compute import ReplanResult, replan
 from gtm.routing.simulation.etcd_members import EtcdMembers

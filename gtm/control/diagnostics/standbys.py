@@ -5,10 +5,10 @@ from collections.abc import Iterator
 
 from gtm.model.readiness import Readiness
 from gtm.model.world import World
-from gtm.recovery_plans.readiness.evaluate import fleet_readiness
-from gtm.recovery_plans.readiness.evidence import Observer
-from gtm.recovery_plans.readiness.sites import describe, unplanned_services
-from gtm.switchover.observation import observe_groups
+from gtm.recovery.plans.readiness.evaluate import fleet_readiness
+from gtm.recovery.plans.readiness.evidence import Observer
+from gtm.recovery.plans.readiness.sites import describe, unplanned_services
+from gtm.recovery.switchover.observation import observe_groups
 
 
 def services_with_standby(world: World) -> dict[str, set[str]]:

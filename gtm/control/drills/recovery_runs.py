@@ -21,8 +21,8 @@ from gtm.model.document import DrillPlanSpec
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite
 from gtm.model.ids import ServiceKey
 from gtm.model.recovery_run import RecoveryRun, RecoveryState
-from gtm.recovery_plans.run.messages import RecoveryRequest, describe_step
-from gtm.recovery_plans.run_advice import advise
+from gtm.recovery.plans.run.messages import RecoveryRequest, describe_step
+from gtm.recovery.plans.run_advice import advise
 from gtm.store import codec, keys
 from gtm.store.protocol import Entry
 

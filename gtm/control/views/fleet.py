@@ -32,11 +32,11 @@ from gtm.model.report import GatewayStatus, ServiceReport
 from gtm.model.vote import Vantage
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
+from gtm.recovery.switchover.observation import observe_groups
 from gtm.routing.answered_addresses import clusters_with_kept_addresses
 from gtm.routing.inputs.service import overrides_by_cluster, service_inputs_of
 from gtm.routing.target_status import TargetStatus, target_statuses
 from gtm.routing.timing.flap_damping import SUPPRESS_ABOVE, decayed_penalty, reuse_at
-from gtm.switchover.observation import observe_groups
 
 ApiJsonObject = dict[str, Any]
 NO_AGENT = "it has no agent, and routing follows the health checks of its targets"

@@ -17,12 +17,12 @@ from gtm.incidents.wording import abbreviate_names
 from gtm.model.errors import StoreUnavailable
 from gtm.model.syntax.quantity import humanize_duration
 from gtm.policy.analysis.lockouts import Lockout, served_lockouts
-from gtm.recovery_plans.held_groups import advise_held, run_of
+from gtm.recovery.plans.held_groups import advise_held, run_of
+from gtm.recovery.switchover.advice import status_row
+from gtm.recovery.switchover.messages import SingleActiveRow
+from gtm.recovery.switchover.observation import observe_groups
 from gtm.routing.explain import ExplanationLine
 from gtm.routing.simulation.etcd_members import EtcdMembers
-from gtm.switchover.advice import status_row
-from gtm.switchover.messages import SingleActiveRow
-from gtm.switchover.observation import observe_groups
 
 
 @runtime_checkable

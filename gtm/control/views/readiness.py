@@ -8,8 +8,8 @@ from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
 from gtm.control.manager_protocol import Manager
 from gtm.model.readiness import Readiness
-from gtm.recovery_plans.readiness.evaluate import fleet_readiness
-from gtm.recovery_plans.readiness.evidence import Observer
+from gtm.recovery.plans.readiness.evaluate import fleet_readiness
+from gtm.recovery.plans.readiness.evidence import Observer
 
 
 def observer_of(manager: Manager) -> Observer:

@@ -19,10 +19,10 @@ from gtm.model.hook import HookResult
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.recovery_run import RecoveryRun, RecoveryState, RecoveryStep
 from gtm.model.world import World
-from gtm.recovery_plans.run.machine import order_id
-from gtm.recovery_plans.run.messages import RecoveryPreview, RecoveryRequest, describe_step
-from gtm.recovery_plans.run.requests import decide
-from gtm.recovery_plans.run.transition import Evidence, Transition
+from gtm.recovery.plans.run.machine import order_id
+from gtm.recovery.plans.run.messages import RecoveryPreview, RecoveryRequest, describe_step
+from gtm.recovery.plans.run.requests import decide
+from gtm.recovery.plans.run.transition import Evidence, Transition
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Delete, Put, Store
 

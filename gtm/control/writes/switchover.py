@@ -17,14 +17,19 @@ from gtm.model.ids import ServiceKey
 from gtm.model.single_active import ActiveRecord
 from gtm.model.world import World
 from gtm.policy.analysis.denied_ports import closed_port_warnings
-from gtm.recovery_plans.held_groups import advise_held, describe_run, run_of
+from gtm.recovery.plans.held_groups import advise_held, describe_run, run_of
+from gtm.recovery.switchover import machine
+from gtm.recovery.switchover.messages import (
+    SwitchoverPlan,
+    SwitchoverProgress,
+    SwitchoverRequest,
+    SwitchoverStep,
+)
+from gtm.recovery.switchover.observation import Group, observe_groups
+from gtm.recovery.switchover.preview import preview
+from gtm.recovery.switchover.target_roles import role_checks
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Put
-from gtm.switchover import machine
-from gtm.switchover.messages import SwitchoverPlan, SwitchoverProgress, SwitchoverRequest, SwitchoverStep
-from gtm.switchover.observation import Group, observe_groups
-from gtm.switchover.preview import preview
-from gtm.switchover.target_roles import role_checks
 
 _LONG_POLL_S = 0.5
 _OBSERVATION_S = 30.0

@@ -11,9 +11,9 @@ from gtm.control.hook_orders import HookOrders
 from gtm.control.manager_protocol import Manager
 from gtm.model.errors import GtmError, StoreUnavailable
 from gtm.model.hook import HookOrder, HookResult, HookState
-from gtm.switchover.messages import SwitchoverRequest
-from gtm.switchover.observation import Group
-from gtm.switchover.target_roles import evaluate_roles, role_checks, unverified
+from gtm.recovery.switchover.messages import SwitchoverRequest
+from gtm.recovery.switchover.observation import Group
+from gtm.recovery.switchover.target_roles import evaluate_roles, role_checks, unverified
 
 _WAIT_S = 5.0
 """How long one request waits. Clients give up on a request after 10 s, and a pod can take longer to start."""

@@ -11,9 +11,9 @@ from gtm.model.override import Action, Override
 from gtm.model.readiness import Readiness
 from gtm.model.recovery_run import move_override_id
 from gtm.model.world import World
-from gtm.recovery_plans.readiness.evaluate import fleet_readiness
-from gtm.recovery_plans.readiness.evidence import Observer
-from gtm.recovery_plans.readiness.standbys import active_cluster, is_scaled_to_zero
+from gtm.recovery.plans.readiness.evaluate import fleet_readiness
+from gtm.recovery.plans.readiness.evidence import Observer
+from gtm.recovery.plans.readiness.standbys import active_cluster, is_scaled_to_zero
 from gtm.routing.single_active.following import group_members
 
 

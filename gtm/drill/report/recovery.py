@@ -7,7 +7,7 @@ import msgspec
 
 from gtm.model.ids import ClusterName
 from gtm.model.recovery_run import RecoveryRun
-from gtm.recovery_plans.run.messages import describe_step
+from gtm.recovery.plans.run.messages import describe_step
 
 RECOVERY_HEADERS = ("run", "step", "result", "time")
 

@@ -18,7 +18,7 @@ from gtm.lab.demo.results import StepResult
 from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.load import LoggedRequest
 from gtm.model.recovery_run import RecoveryRun
-from gtm.recovery_plans.run.messages import describe_loss
+from gtm.recovery.plans.run.messages import describe_loss
 from gtm.waiting import cancel_and_wait
 
 _WRITE_INTERVAL_S = 0.05

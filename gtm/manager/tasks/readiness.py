@@ -16,8 +16,8 @@ from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.readiness import Readiness, ReadinessRecord
 from gtm.model.world import World
-from gtm.recovery_plans.readiness.evaluate import fleet_readiness
-from gtm.recovery_plans.readiness.schedule import hook_orders, next_record
+from gtm.recovery.plans.readiness.evaluate import fleet_readiness
+from gtm.recovery.plans.readiness.schedule import hook_orders, next_record
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Delete, Put
 

@@ -31,8 +31,8 @@ from gtm.model.plan import Liveness
 from gtm.model.recovery_run import RecoveryRun, RecoveryState, RecoveryStep
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
-from gtm.recovery_plans.run import machine
-from gtm.recovery_plans.run.transition import Evidence
+from gtm.recovery.plans.run import machine
+from gtm.recovery.plans.run.transition import Evidence
 from gtm.store import keys
 from gtm.store.protocol import Delete
 from gtm.supervision import TaskSupervisor

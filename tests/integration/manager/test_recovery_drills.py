@@ -16,7 +16,7 @@ from gtm.drill.runner import Runner
 from gtm.manager.tasks.drills import DrillSchedule
 from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.errors import GuardRefused
-from gtm.recovery_plans.readiness.evaluate import fleet_readiness
+from gtm.recovery.plans.readiness.evaluate import fleet_readiness
 from gtm.waiting import cancel_and_wait
 from tests.integration.manager import test_recovery_runs
 from tests.integration.manager.test_recovery_runs import PLAN, SCRIPTS

@@ -13,7 +13,7 @@ from gtm.api.client import ApiClient
 from gtm.api.switchover_client import SwitchoverRun
 from gtm.lab.hooks import install_hook
 from gtm.manager.app import ManagerApp
-from gtm.switchover.messages import SwitchoverRequest
+from gtm.recovery.switchover.messages import SwitchoverRequest
 from gtm.waiting import cancel_and_wait
 from tests.integration.agent.test_single_active import served_by
 from tests.integration.agent.two_clusters import ADDRESSES, TwoClusters

@@ -19,9 +19,9 @@ from gtm.control.timeline.recorder import TimelineRecorder
 from gtm.control.writes.audit_log import check_chain
 from gtm.control.writes.switchover import AbandonedSwitchovers
 from gtm.model.errors import GuardRefused
+from gtm.recovery.switchover.messages import SwitchoverRequest
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
-from gtm.switchover.messages import SwitchoverRequest
 from tests.integration.manager.advice_cases import Case
 from tests.integration.manager.test_advice import serving
 from tests.support.pki import make_pki

@@ -9,7 +9,7 @@ from gtm.drill.recovery.admission import baseline_of, check_recovery, with_direc
 from gtm.drill.safety_checks import check_drill, unknown_name_errors
 from gtm.incidents.recovery_plans import recovery_incidents
 from gtm.model.document import DrillPlanSpec
-from gtm.recovery_plans.readiness.evidence import ANY_OBSERVER
+from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER
 from tests.support.standby_fleet import after, checked, fleet
 
 

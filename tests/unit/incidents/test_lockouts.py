@@ -10,9 +10,9 @@ from gtm.model.readiness import Readiness
 from gtm.model.recovery_run import RecoveryState, RecoveryStep
 from gtm.policy.analysis.lockouts import served_lockouts
 from gtm.policy.analysis.rules import analyze
-from gtm.recovery_plans.readiness.evaluate import fleet_readiness
-from gtm.recovery_plans.run.safety_checks import check_run
-from gtm.recovery_plans.run.transition import Evidence
+from gtm.recovery.plans.readiness.evaluate import fleet_readiness
+from gtm.recovery.plans.run.safety_checks import check_run
+from gtm.recovery.plans.run.transition import Evidence
 from gtm.routing.simulation.scenarios import settle_and_plan
 from tests.support import standby_fleet
 from tests.support.lockouts import GET, NAMESPACE, ORDERS, STRICT, database, identity, policy, with_manifests

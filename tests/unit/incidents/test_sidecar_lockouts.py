@@ -10,11 +10,11 @@ from gtm.installer.incident_baseline import FleetIncidentStatus, incident_baseli
 from gtm.model.readiness import Readiness
 from gtm.policy.analysis.lockouts import served_lockouts
 from gtm.policy.analysis.rules import analyze
-from gtm.recovery_plans.readiness.evaluate import fleet_readiness
+from gtm.recovery.plans.readiness.evaluate import fleet_readiness
+from gtm.recovery.switchover.messages import SwitchoverRequest
+from gtm.recovery.switchover.observation import observe_groups
+from gtm.recovery.switchover.preview import preview
 from gtm.routing.simulation.scenarios import settle_and_plan
-from gtm.switchover.messages import SwitchoverRequest
-from gtm.switchover.observation import observe_groups
-from gtm.switchover.preview import preview
 from tests.support import standby_fleet
 from tests.support.lockouts import (
     ORDERS,

@@ -16,11 +16,11 @@ from gtm.model.report import GatewayStatus
 from gtm.model.signals import Signal
 from gtm.model.single_active import ActiveRecord, GateReport, Switchover, SwitchoverStage
 from gtm.notify.conditions import FleetAlertConditions, track_conditions
+from gtm.recovery.switchover.advice import status_row
+from gtm.recovery.switchover.observation import observe_groups
 from gtm.routing.simulation.scenarios import settle_and_plan
 from gtm.store import keys
 from gtm.store.fold import restore_world
-from gtm.switchover.advice import status_row
-from gtm.switchover.observation import observe_groups
 from tests.support import targets
 from tests.support.single_active_fleet import DB, failing, fleet, silent, with_reports
 from tests.unit.routing import worlds

@@ -11,8 +11,8 @@ from gtm.incidents.rotation import rotation_incidents
 from gtm.model.document import GlobalService, Routing
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
-from gtm.recovery_plans.readiness.evidence import ANY_OBSERVER
-from gtm.recovery_plans.readiness.sites import recovery_status
+from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER
+from gtm.recovery.plans.readiness.sites import recovery_status
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.guards.overrides import check_override
 from gtm.routing.simulation.scenarios import settle_and_plan, settle_ledgers, with_drain

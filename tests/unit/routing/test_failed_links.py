@@ -16,11 +16,11 @@ from gtm.model.persistent_map import Map
 from gtm.model.recovery_run import RecoveryState, RecoveryStep
 from gtm.model.route_outcome import RouteOutcome
 from gtm.model.vote import WitnessHeartbeat
-from gtm.recovery_plans.readiness.evaluate import fleet_readiness
-from gtm.recovery_plans.readiness.evidence import ANY_OBSERVER
-from gtm.recovery_plans.readiness.sites import recovery_status
-from gtm.recovery_plans.run.safety_checks import check_run
-from gtm.recovery_plans.run.transition import Evidence
+from gtm.recovery.plans.readiness.evaluate import fleet_readiness
+from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER
+from gtm.recovery.plans.readiness.sites import recovery_status
+from gtm.recovery.plans.run.safety_checks import check_run
+from gtm.recovery.plans.run.transition import Evidence
 from gtm.routing.compute import compute_plan
 from gtm.routing.explain import explain_service
 from gtm.routing.guards.overrides import check_override

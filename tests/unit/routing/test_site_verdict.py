@@ -5,7 +5,7 @@ import pytest
 
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.model.outage import MemberHealth
-from gtm.recovery_plans.readiness.sites import recovery_status
+from gtm.recovery.plans.readiness.sites import recovery_status
 from gtm.routing.compute import replan
 from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.routing.simulation.loss_verdict import Cause

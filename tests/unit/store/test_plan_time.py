@@ -20,7 +20,7 @@ from gtm.store.protocol import Entry, Listing, Put, StoreKeyChange
 from gtm.takeover.record import Decision, override_changes
 from tests.support.records import examples
 from tests.support.single_active_fleet import fleet, silent
-from tests.unit.switchover.test_machine import Operator
+from tests.unit.recovery.switchover.test_machine import Operator
 
 WEB = ServiceKey("shop", "new")
 DRAIN = Override(cluster="eu", action=Action.DRAIN, owner="", reason="", created_at=5000, expires_at=5030)

@@ -9,7 +9,7 @@ from gtm.api.client import ApiClient
 from gtm.api.switchover_client import SwitchoverRun
 from gtm.cli.operator_command import run_operator_command
 from gtm.model.errors import GuardRefused
-from gtm.switchover.messages import SwitchoverPlan, SwitchoverRequest
+from gtm.recovery.switchover.messages import SwitchoverPlan, SwitchoverRequest
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,7 +13,7 @@ from gtm.cli.completion import complete_cluster
 from gtm.cli.names import NamespaceOption
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, duration_s
 from gtm.model.errors import ConfigError
-from gtm.recovery_plans.run.messages import RecoveryRequest
+from gtm.recovery.plans.run.messages import RecoveryRequest
 
 _PLANS = typer.Argument(metavar="PLAN...", help="RecoveryPlans, as NAME or NAMESPACE/NAME.")
 _To = Annotated[

@@ -11,7 +11,7 @@ from gtm.cli.names import split_name, unique_namespace
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
 from gtm.model.recovery_run import RecoveryRun
-from gtm.recovery_plans.run.messages import RecoveryRequest
+from gtm.recovery.plans.run.messages import RecoveryRequest
 
 ClustersByPlan = Mapping[ServiceKey, Sequence[str]]
 

@@ -24,11 +24,11 @@ from gtm.control.writes.transactions import Actor
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StoreUnavailable
 from gtm.model.recovery_run import RecoveryRun
 from gtm.model.world import World
-from gtm.recovery_plans.readiness.sites import without_outages_of
-from gtm.recovery_plans.readiness.standbys import active_cluster
-from gtm.recovery_plans.run.messages import RecoveryRequest, describe_step
-from gtm.recovery_plans.run.requests import turns_back
-from gtm.recovery_plans.run.steps import plan_steps, remaining_work
+from gtm.recovery.plans.readiness.sites import without_outages_of
+from gtm.recovery.plans.readiness.standbys import active_cluster
+from gtm.recovery.plans.run.messages import RecoveryRequest, describe_step
+from gtm.recovery.plans.run.requests import turns_back
+from gtm.recovery.plans.run.steps import plan_steps, remaining_work
 from gtm.routing.simulation.impact import forecast
 from gtm.routing.simulation.scenarios import with_override_changes
 from gtm.routing.single_active.commands import run_command

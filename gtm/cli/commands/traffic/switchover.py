@@ -35,7 +35,7 @@ from gtm.cli.output import (
 )
 from gtm.cli.prompt import ask_yes_or_no
 from gtm.model.errors import ConfigError, GtmError, GuardRefused
-from gtm.switchover.messages import SwitchoverPlan, SwitchoverRequest
+from gtm.recovery.switchover.messages import SwitchoverPlan, SwitchoverRequest
 
 _STATUS_TIMEOUT_S = 5.0
 _ServiceArgument = Annotated[

@@ -1,0 +1,280 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Answers for each site whether every service could be restored after its loss."""
+
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from math import ceil
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from gtm.health.link_checks import failed_links
+from gtm.model.ids import ServiceKey
+from gtm.model.plan import RoutingPlan, ServicePlan
+from gtm.model.readiness import (
+    BoundService,
+    NeededRecovery,
+    PlanReadiness,
+    Readiness,
+    RecoveryStatus,
+    SiteReadiness,
+    UnplannedService,
+)
+from gtm.model.world import World
+from gtm.recovery.plans.readiness.capacity import FleetCapacity
+from gtm.recovery.plans.readiness.detection import LossDetection
+from gtm.recovery.plans.readiness.evaluate import (
+    NOT_CURRENT,
+    Finding,
+    fleet_readiness,
+    is_agent_live,
+    worst_state,
+)
+from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER, Observer
+from gtm.recovery.plans.readiness.standbys import unfinished_run
+from gtm.routing.impairments import clusters_of
+from gtm.routing.simulation.etcd_members import EtcdMembers
+from gtm.routing.simulation.failed_links import FailedLinks, describe_link, failed_peers
+from gtm.routing.simulation.impact import Outlook
+from gtm.routing.simulation.loss_verdict import Cause
+from gtm.routing.simulation.plan_diff import Comparison
+from gtm.routing.single_active.following import single_active_groups
+
+_MAX_REASONS = 20
+_Forecast = TypeVar("_Forecast", bound=Comparison)
+
+
+def recovery_status(
+    world: World, routing: RoutingPlan, observer: Observer = ANY_OBSERVER, etcd: EtcdMembers | None = None
+) -> RecoveryStatus:
+    """`etcd` is None for `gtm up`, which has none."""
+    plans, unplanned = tuple(fleet_readiness(world, observer).values()), unplanned_services(world)
+    declared = world.clusters()
+    site_of = {name: declared[name].site if name in declared else name for name in world.cluster_names()}
+    reporting = {name for name in site_of if is_agent_live(world, name)} | world.agentless_clusters()
+    down = (site_of.keys() - reporting) | observer.failing_clusters
+    stranded = _stranded_services(world, routing, site_of, reporting)
+    detection = LossDetection(world, routing, {name for plan in plans for name in plan.services}, down)
+    sites = []
+    for site in sorted(set(site_of.values())):
+        lost = {name for name in site_of if site_of[name] == site}
+        affected = [plan for plan in plans if _is_affected(world, plan, lost)]
+        covered = {name for plan in affected for name in plan.services}
+        verdict = detection.assess(lost, etcd if observer.is_current else None)
+        store, manual = verdict.etcd, detection.manual_failover(verdict, lost, covered)
+        for gap in verdict.gaps:
+            if gap.cause is Cause.NO_OTHER_CLUSTER:
+                stranded[site].setdefault(gap.service, _cannot_fail_over(gap.service))
+        findings = [
+            *([store.problem] if store.problem else []),
+            *_plan_findings(affected, lost),
+            *(_unplanned_finding(entry) for entry in unplanned if entry.active in {"", *lost}),
+            *_process_findings(world, site, "manager", "manager"),
+            *(_process_findings(world, site, "dns", "DNS node") if etcd else ()),
+            *(finding for name, finding in stranded.get(site, {}).items() if name not in covered),
+            *((Readiness.READY, caveat) for caveat in manual.caveats),
+        ]
+        commands = [
+            # Without etcd, a force-down or a switchover needs a takeover first, which `gtm status` shows.
+            *(manual.commands if observer.is_current else ()),
+            *(_command(plan) for plan in affected if _has_target(plan, {*lost, *down})),
+        ]
+        if not observer.is_current:
+            findings = [(Readiness.UNKNOWN, NOT_CURRENT)]
+        elif store.problem and store.problem[0] is Readiness.NOT_READY:
+            commands = []  # Each of them writes to etcd.
+        reasons = [reason for _, reason in findings]
+        if len(reasons) > _MAX_REASONS:
+            reasons[_MAX_REASONS:] = [f"and {len(reasons) - _MAX_REASONS} more"]
+        sites.append(
+            SiteReadiness(
+                site=site, state=worst_state(findings), reasons=tuple(reasons), commands=tuple(commands)
+            )
+        )
+    return RecoveryStatus(
+        sites=tuple(sites), plans=plans, without_plan=unplanned, bound_services=bound_services(world, routing)
+    )
+
+
+def bound_services(world: World, routing: RoutingPlan) -> tuple[BoundService, ...]:
+    """Return every service with `boundTo`, also if the declaration is ignored."""
+    declared, entries = world.clusters(), []
+    for key, resource in world.global_services().items():
+        if (cluster := resource.spec.bound_to) is None:
+            continue
+        plan, problem = routing.services.get(str(key)), ""
+        if plan is None or not plan.bound_to:
+            others = sorted(plan.clusters.keys() - {cluster}) if plan else []
+            problem = f"it runs in {', '.join(others)}" if others else f"{cluster} does not report it"
+        site = declared[cluster].site if cluster in declared else cluster
+        entries.append(BoundService(service=str(key), cluster=cluster, site=site, problem=problem))
+    return tuple(entries)
+
+
+def with_bound_services(
+    forecast: Outlook, routing: RoutingPlan, lost: Collection[str], drained: Collection[str] = ()
+) -> Outlook:
+    """List the services that are bound to lost or drained clusters, in place of their outages."""
+    lost_services = routing.services_bound_to(lost)
+    sentences = [
+        f"{name} is bound to {routing.services[name].bound_to}, and "
+        + ("is lost with it" if name in lost_services else "stays there")
+        for name in routing.services_bound_to({*lost, *drained})
+    ]
+    return (
+        replace(without_outages_of(forecast, lost_services), bound=tuple(sentences))
+        if sentences
+        else forecast
+    )
+
+
+def unplanned_services(world: World) -> tuple[UnplannedService, ...]:
+    """Return the single-active services that no plan switches over, alone or with their group."""
+    services = world.global_services()
+    named = {
+        plan.service_key(step.service)
+        for plan in world.recovery_plans().values()
+        for step in plan.spec.switchovers
+    }
+    return tuple(
+        UnplannedService(
+            service=str(key),
+            mode=services[key].spec.routing.single_active or "",
+            active=world.active[key].cluster if key in world.active else "",
+        )
+        for group in single_active_groups(services)
+        if named.isdisjoint(group)
+        for key in group
+    )
+
+
+def with_recoveries(forecast: Outlook, plans: Iterable[PlanReadiness], lost: Collection[str]) -> Outlook:
+    """Add the plans to run to the forecast of a loss, in place of the outages that they would end."""
+    needed = _needed_recoveries(plans, lost)
+    restored = {name for plan in needed if plan.state is Readiness.READY for name in plan.services}
+    return replace(without_outages_of(forecast, restored), recoveries=needed) if needed else forecast
+
+
+def _needed_recoveries(plans: Iterable[PlanReadiness], lost: Collection[str]) -> tuple[NeededRecovery, ...]:
+    """Return the plans that an operator would have to run after the loss of these clusters."""
+    needed = []
+    for plan in plans:
+        if plan.active not in lost:
+            continue
+        state, summary = plan.state, describe(plan)
+        if plan.standby in lost:
+            state, summary = Readiness.NOT_READY, f"{plan.plan} would lose both its clusters"
+        elif state is Readiness.READY:
+            summary += f"; expect an outage of {', '.join(plan.services)} until you run `{_command(plan)}`"
+        needed.append(NeededRecovery(plan=plan.plan, state=state, services=plan.services, summary=summary))
+    return tuple(needed)
+
+
+def without_outages_of(forecast: _Forecast, services: Collection[str]) -> _Forecast:
+    """Remove the outages and the unserved requests of these services from a forecast."""
+    return replace(
+        forecast.with_outcomes(each for each in forecast.failing_routes if each.service not in services),
+        unserved={name: rate for name, rate in forecast.unserved.items() if name not in services},
+    )
+
+
+def describe(plan: PlanReadiness) -> str:
+    """For example `the recovery plan shop/shop is not ready: db-check in us failed`."""
+    text = f"the recovery plan {plan.plan} is {plan.state.replace('-', ' ')}"
+    if plan.state is Readiness.UNKNOWN:
+        text = f"the readiness of the recovery plan {plan.plan} is unknown"
+    elif plan.state is Readiness.UNPROTECTED:
+        text = f"{plan.plan} is unprotected"
+    return f"{text}: {plan.reasons[0]}" if plan.reasons else text
+
+
+def _command(plan: PlanReadiness) -> str:
+    return f"gtm recovery run {plan.plan} --to {plan.standby} --fenced {plan.active}"
+
+
+def _has_target(plan: PlanReadiness, unavailable: set[str]) -> bool:
+    """With a wrong role, the repair is elsewhere unless the standby's database responds."""
+    responds = all(check.role for check in plan.checks if check.cluster == plan.standby)
+    return plan.standby not in {"", *unavailable} and (responds or not plan.has_wrong_role)
+
+
+def _is_affected(world: World, plan: PlanReadiness, lost: set[str]) -> bool:
+    if not plan.active:
+        return True  # Its databases can be anywhere.
+    if plan.state is Readiness.RUNNING or plan.has_wrong_role:
+        return not lost.isdisjoint(plan.clusters)  # Either cluster may have the only copy of some writes.
+    # No check runs while a run is stopped, and it may have promoted its target.
+    run = unfinished_run(world, ServiceKey.parse(plan.plan))
+    return plan.active in lost or (run is not None and run.target in lost)
+
+
+def _plan_findings(plans: Sequence[PlanReadiness], lost: set[str]) -> Iterator[Finding]:
+    for plan in plans:
+        if lost.issuperset(plan.clusters):
+            yield Readiness.NOT_READY, f"both clusters of {plan.plan} are at this site"
+        elif plan.state in (Readiness.UNKNOWN, Readiness.RUNNING):
+            yield Readiness.UNKNOWN, describe(plan)
+        elif plan.state is not Readiness.READY:
+            yield Readiness.NOT_READY, describe(plan)
+        yield from ((Readiness.READY, warning) for warning in plan.other_warnings)
+
+
+def _unplanned_finding(entry: UnplannedService) -> Finding:
+    if entry.mode == "manual":
+        return Readiness.NOT_READY, f"{entry.service} has no recovery plan"
+    return (
+        Readiness.UNKNOWN,
+        f"{entry.service} depends on its database's own election, which gtm cannot check",
+    )
+
+
+def _process_findings(world: World, site: str, role: str, label: str) -> Iterator[Finding]:
+    witnesses = world.witnesses()
+    names = [name for name, heartbeat in world.heartbeats.items() if role in (heartbeat.roles or ())]
+    if names and all(name in witnesses and witnesses[name].site == site for name in names):
+        yield Readiness.NOT_READY, f"no {label} is running at another site"
+
+
+def _needed_failed_link(links: FailedLinks, service: ServicePlan, site: str, site_of: dict[str, str]) -> str:
+    """Describe a failed link that surviving callers would need after the loss of a site, or return ''."""
+    for route in service.routes:
+        if (failed := failed_peers(links, route)) and site_of.get(route.source.name) != site:
+            remaining = {cluster for cluster in clusters_of(route) if site_of[cluster] != site}
+            if remaining and remaining <= failed.keys():
+                return describe_link(links, route.source.name, min(remaining))
+    return ""
+
+
+def _cannot_fail_over(service: str) -> Finding:
+    return Readiness.NOT_READY, f"{service} cannot fail over to another site"
+
+
+def _stranded_services(
+    world: World, routing: RoutingPlan, site_of: dict[str, str], reporting: set[str]
+) -> dict[str, dict[str, Finding]]:
+    """Return, by site and name, the ordinary services that the other sites might not carry."""
+    capacity, links = FleetCapacity(world), failed_links(world)
+    stranded: dict[str, dict[str, Finding]] = {site: {} for site in site_of.values()}
+    for name, service in sorted(routing.services.items()):
+        if service.active or service.bound_to or (inputs := capacity.service(ServiceKey.parse(name))) is None:
+            continue
+        choices = {frozenset(clusters_of(route)) for route in service.routes}
+        usable = frozenset[str]().union(*choices)
+        for site in {site_of[cluster] for cluster in usable}:
+            others = {cluster for cluster in usable if site_of[cluster] != site}
+            remaining = [choice & others for choice in choices if not choice <= others]
+            spare_rps = capacity.spare_rps(inputs, others)
+            if not all(remaining):
+                stranded[site][name] = _cannot_fail_over(name)
+            elif links and (problem := _needed_failed_link(links, service, site, site_of)):
+                stranded[site][name] = Readiness.NOT_READY, f"{name} cannot fail over: {problem}"
+            elif spare_rps is not None and spare_rps < 0:
+                stranded[site][name] = (
+                    Readiness.NOT_READY,
+                    f"the other sites lack capacity for {ceil(-spare_rps)} requests/s of {name}",
+                )
+            elif any(reporting.isdisjoint(choice) for choice in remaining):
+                stranded[site][name] = (
+                    Readiness.UNKNOWN,
+                    f"the agents of the other clusters of {name} are silent",
+                )
+    return stranded
