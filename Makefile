@@ -146,7 +146,7 @@ soak-store: setup ## Write 90 days of a fleet's data and 10,000 changes to etcd,
 	@$(BIN)/python -m tests.endurance.soak
 
 soak-retries: setup ## Drive every retry loop through 100,000 failures in virtual time (a few minutes)
-	@OUTAGE_FAILURES=100000 $(BIN)/python -m pytest tests/unit/retry/test_long_outage.py
+	@OUTAGE_FAILURES=100000 $(BIN)/python -m pytest tests/unit/runtime/retry/test_long_outage.py
 
 soak-certificates: setup ## Run a lab through ten certificate lifetimes and a root rotation, under load (15 minutes)
 	@$(BIN)/python -m tests.endurance.certificates

@@ -11,8 +11,8 @@ from packaging.tags import platform_tags
 
 sys.path.insert(0, str(Path(__file__).parent))
 
-from gtm import bundled
 from gtm.native.build import DNS_LOOP, PACKAGE, NotBuilt
+from gtm.runtime import bundled
 
 
 class WheelHook(BuildHookInterface):

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from hypothesis import HealthCheck, settings
 
-from gtm.telemetry.responsive import collect_garbage_less_often
+from gtm.runtime.telemetry.responsive import collect_garbage_less_often
 from tests.support.effort import tries
 
 collect_garbage_less_often()  # as gtm's programs do

@@ -16,11 +16,11 @@ from gtm.identity.sources.svid_files import Identity, IdentityFiles
 from gtm.monitor.witness.heartbeat_lease import TakenOver
 from gtm.monitor.witness.peer_lineages import PeerLineages
 from gtm.monitor.witness.registry import WitnessView
+from gtm.runtime.supervision import Task, TaskSupervisor
+from gtm.runtime.telemetry.process import LoopLag, register_process_metrics
 from gtm.store.etcd.fenced_store import FencedEtcdStore
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Store
-from gtm.supervision import Task, TaskSupervisor
-from gtm.telemetry.process import LoopLag, register_process_metrics
 from gtm_agent.admin_server import AdminServer
 from gtm_agent.components import open_leader_election, open_store
 from gtm_agent.gateways.config_merger import ReconnectingManagerClient

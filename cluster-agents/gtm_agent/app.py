@@ -16,10 +16,10 @@ from prometheus_client import CollectorRegistry
 from gtm import __version__
 from gtm.model.errors import ConfigError
 from gtm.monitor.witness.heartbeat_lease import TakenOver
+from gtm.runtime.telemetry.log import configure_daemon_logging
+from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.settings.load import check_files, ignored_variable_warnings, load_settings, log_ignored_variables
-from gtm.telemetry.log import configure_daemon_logging
-from gtm.telemetry.responsive import tune_interpreter_for_latency
-from gtm.waiting import cancel_and_wait
 from gtm_agent.agent import Agent
 from gtm_agent.components import open_kubernetes
 from gtm_agent.identities import AgentIdentityFiles, fetch_identities

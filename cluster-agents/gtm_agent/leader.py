@@ -19,10 +19,10 @@ from gtm.model.outage import GateState
 from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.registry import WitnessView
 from gtm.monitor.witness.settings import witness_timing
+from gtm.runtime.supervision import Task, TaskSupervisor
+from gtm.runtime.waiting import until_tick_s, wait_for_event
 from gtm.store import keys
 from gtm.store.protocol import Store
-from gtm.supervision import Task, TaskSupervisor
-from gtm.waiting import until_tick_s, wait_for_event
 from gtm.xds.assignment.gate_states import send_gate_states
 from gtm_agent.drills.faults import FaultInjector
 from gtm_agent.drills.orders import DrillOrderExecutor

@@ -15,7 +15,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.report import ClusterProfile
 from gtm.model.server_certificate import OverdueServerCertificate
 from gtm.model.vote import NetworkPolicyConflict
-from gtm.supervision import Task
+from gtm.runtime.supervision import Task
 from gtm.xds.gateway.grpc_clients import GatewayEgressAddresses
 from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint, read_subsets, select_endpoint
 from gtm.xds.gateway.unreachable_peers import has_healthy_peer

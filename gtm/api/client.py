@@ -23,7 +23,7 @@ from gtm.api.switchover_client import SwitchoverCommand, SwitchoverRun
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StaleWrite, StoreUnavailable
 from gtm.model.expiry import CLOCK_ADVICE, RENEW_ADVICE
 from gtm.recovery.switchover.messages import SwitchoverRequest
-from gtm.retry import Backoff, parse_retry_after
+from gtm.runtime.retry import Backoff, parse_retry_after
 
 REQUEST_TIMEOUT_S = 30.0
 """The default timeout for one request."""

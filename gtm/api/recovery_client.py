@@ -22,7 +22,7 @@ from gtm.recovery.plans.run.messages import (
     RecoveryRequest,
     describe_step,
 )
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 
 _REQUEST_TIMEOUT_S = 15.0
 _POLL_S = 0.15

@@ -21,7 +21,7 @@ from gtm.recovery.switchover.messages import (
     SwitchoverRequest,
     SwitchoverStep,
 )
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 
 SwitchoverCommand = Callable[[SwitchoverPlan], Awaitable[None]]
 """Promotes the plan's target. It raises GtmError if it fails; any other exception stops the run too."""

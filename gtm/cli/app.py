@@ -5,7 +5,7 @@ import typer
 
 from gtm import __version__
 from gtm.cli.lazy_commands import CommandTable, group_of
-from gtm.telemetry.responsive import collect_garbage_less_often
+from gtm.runtime.telemetry.responsive import collect_garbage_less_often
 
 _SECTIONS: dict[str, CommandTable] = {
     "Get started": {

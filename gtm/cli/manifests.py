@@ -11,8 +11,8 @@ from typing import Annotated
 import typer
 
 from gtm.cli.output import print_stderr
-from gtm.files.encoding import decode_lines
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.encoding import decode_lines
 from gtm.settings.yaml_parser import MAX_BYTES, Raw, parse_yaml_or_json
 
 SEPARATOR = "\n---\n"

@@ -82,7 +82,7 @@ async def watch(
 async def _listen(client: "ApiClient", change_event: asyncio.Event) -> None:
     """Set `change_event` at every event, and about once a second while the event stream is down."""
     from gtm.api.client import ApiThrottled
-    from gtm.retry import Backoff
+    from gtm.runtime.retry import Backoff
 
     backoff = Backoff(_MIN_INTERVAL_S, _MAX_RETRY_DELAY_S)
     while True:

@@ -25,10 +25,10 @@ from gtm.model.hook import (
     HookState,
 )
 from gtm.model.lineage import Lineage
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import hook_keys, keys
 from gtm.store.codec import Epoch, decode_or_none
 from gtm.store.protocol import Compare, Delete, Entry, Listing, Put, Store, StoreKeyChange
-from gtm.waiting import cancel_and_wait
 
 if TYPE_CHECKING:
     from gtm.identity.signed_text import SigningIdentity

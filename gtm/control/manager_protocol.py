@@ -9,9 +9,9 @@ from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 from gtm.model.ids import DocumentKey
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import wait_for_event
 from gtm.store.protocol import Store
-from gtm.waiting import wait_for_event
 
 if TYPE_CHECKING:
     from gtm.identity.sources.svid_files import Identity

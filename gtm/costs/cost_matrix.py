@@ -11,10 +11,10 @@ from dataclasses import dataclass
 from functools import cached_property
 from operator import add
 
-from gtm.arrays import IntArray, np
 from gtm.costs.distance import MAX_COST_MS, NO_REGIONS, RegionPairLookup, TrafficSource, path_cost_ms
 from gtm.health.fleet import ClusterView
 from gtm.model.document import GlobalService
+from gtm.runtime.arrays import IntArray, np
 
 NAME_TIE_BREAKS, DISTANCE_TIE_BREAKS = 200, 40
 COST_PER_MS = NAME_TIE_BREAKS * DISTANCE_TIE_BREAKS

@@ -36,8 +36,8 @@ from gtm.dns.transport.tcp import TcpConnections
 from gtm.dns.transport.tls import ReloadingCertificate
 from gtm.dns.transport.udp import DatagramSocket, bind_shared_socket, wrap_if_wildcard
 from gtm.native.build import NotBuilt
-from gtm.telemetry.responsive import tune_interpreter_for_latency
-from gtm.telemetry.streams import dropped_lines, protect_standard_streams
+from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
+from gtm.runtime.telemetry.streams import dropped_lines, protect_standard_streams
 
 if TYPE_CHECKING:
     from gtm.dns.transport.asyncio_thread import AsyncioTransportThread

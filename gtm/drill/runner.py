@@ -45,8 +45,8 @@ from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault, HttpProvider, ProbePart, WithdrawFault, agent_fault_name
 from gtm.model.errors import GtmError, GuardRefused, StaleWrite
 from gtm.model.incident import Incident
-from gtm.retry import Backoff
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait
 
 T = TypeVar("T")
 _CountsByGateway = dict[str, measurements.GatewayCounts]

@@ -19,8 +19,8 @@ from gtm.drill.report import measurements
 from gtm.drill.report.summary import format_error
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import HttpProvider
-from gtm.retry import Backoff
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait
 
 _MIN_BASELINE_S = 3.0
 _RECENT_S = 5.0

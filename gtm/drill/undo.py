@@ -10,7 +10,7 @@ from gtm.drill.records import DRILL_TTL_S, State
 from gtm.drill.report.measurements import SERVED_KINDS, SampledRequest
 from gtm.model.errors import GtmError
 from gtm.model.incident import Incident
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 
 _TIMEOUT_S = 60.0
 _STALLED_AFTER_S = 8.0

@@ -13,9 +13,9 @@ from typing import Self
 import structlog
 from aiohttp import web
 
-from gtm.files.changes import WatchedFiles
 from gtm.identity.trust_bundle import Bundle, render_bundle
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.changes import WatchedFiles
 
 _log = structlog.get_logger()
 _MAX_AGE_DIVISOR = 10

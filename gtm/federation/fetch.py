@@ -14,12 +14,12 @@ from urllib.parse import urljoin
 import aiohttp
 
 from gtm.federation.bundle import MAX_DOCUMENT_BYTES, parse_bundle
-from gtm.files.web_pki import web_pki_context
 from gtm.identity.mtls.ssl_context import bundle_endpoint_context
 from gtm.identity.spiffe_id import SpiffeId
 from gtm.identity.trust_bundle import MAX_REFRESH_S, Bundle
 from gtm.model.errors import GtmError, WireError
-from gtm.retry import parse_retry_after
+from gtm.runtime.files.web_pki import web_pki_context
+from gtm.runtime.retry import parse_retry_after
 
 TIMEOUT_S = 10.0
 MAX_REDIRECTS = 3

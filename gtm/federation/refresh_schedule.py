@@ -15,7 +15,7 @@ from gtm.identity.svid import certificate_trust_domains, load_certificate
 from gtm.identity.trust_bundle import MIN_REFRESH_S, Bundle, bundle_from_pem
 from gtm.model.document.federation import is_pem
 from gtm.model.errors import WireError
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 
 FIRST_RETRY_S = 15.0
 LIFETIME_DIVISOR = 10

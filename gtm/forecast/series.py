@@ -4,8 +4,8 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from gtm.arrays import FloatArray, IntArray, np
 from gtm.forecast.steps import HISTORY_STEPS, STEP_S
+from gtm.runtime.arrays import FloatArray, IntArray, np
 
 Values = FloatArray
 ForecastStepNumbers = IntArray

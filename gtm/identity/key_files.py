@@ -12,8 +12,8 @@ from contextlib import contextmanager, suppress
 from fnmatch import fnmatch
 from pathlib import Path
 
-from gtm.files.owned_directory import OwnedDirectory, open_directory
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.owned_directory import OwnedDirectory, open_directory
 
 DATA = "..data"
 DNS_GROUP, GATEWAY_GROUP = "gtm-dns", "gtm-gateway"

@@ -25,13 +25,13 @@ from gtm.api.client import (
     ResponseLost,
     StateEvent,
 )
-from gtm.files.atomic import write_file
 from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.identity.svid import SECRET_NAMES, SVID_FILE_NAMES
 from gtm.installer.cluster import ClusterClient, InstallError, clean_up_on_sigterm
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.tunnel import port_forward
 from gtm.model.errors import ConfigError, StoreUnavailable
+from gtm.runtime.files.atomic import write_file
 
 _Result = TypeVar("_Result")
 _OPERATOR_IDENTITY = "gtm-operator-identity"

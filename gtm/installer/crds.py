@@ -3,9 +3,9 @@
 
 import yaml
 
-from gtm import bundled
 from gtm.installer.cluster import MANAGED_BY_LABEL, ClusterClient, Manifest
 from gtm.installer.releases import merge_values
+from gtm.runtime import bundled
 
 
 def crd_manifests(*, with_gtm_kinds: bool = False) -> list[Manifest]:

@@ -38,7 +38,7 @@ from gtm.model.document import GlobalService
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StaleWrite, StoreUnavailable
 from gtm.policy.analysis.two_sites import needs_quorum_to_fail_over
 from gtm.policy.load import load_documents
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 
 _Result = TypeVar("_Result")
 _REASON = "gtm fleet apply"

@@ -9,10 +9,10 @@ from typing import Any, ClassVar, Self
 from pydantic import Field, ValidationInfo, field_validator, model_validator
 
 from gtm import __version__
-from gtm.bundled import IMAGE_PREFIX
 from gtm.identity.ca_file import read_ca_file
 from gtm.model.document_base import CoordinatesPart, Label
 from gtm.model.syntax.target_address import canonical_host_name, canonical_ip_or_host_name
+from gtm.runtime.bundled import IMAGE_PREFIX
 from gtm.settings.address import DialAddress
 from gtm.settings.base import SettingsPart
 from gtm.settings.load import load_settings

@@ -13,12 +13,12 @@ from pathlib import Path
 
 import yaml
 
-from gtm import bundled
 from gtm.installer.cluster import ClusterClient, CommandFailed, Manifest, run_program
 from gtm.installer.fleet_file import HelmValues
 from gtm.installer.platforms.merged_ports import restore_ports
 from gtm.model.errors import ConfigError
 from gtm.model.ids import UnixTime
+from gtm.runtime import bundled
 
 _ABANDONED_AFTER_S = 120.0
 """The installer's Helm runs wait for no pod, so a release that is pending for this long was interrupted."""

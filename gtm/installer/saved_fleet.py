@@ -9,9 +9,9 @@ from typing import Any
 
 import yaml
 
-from gtm.files.atomic import replace_file
 from gtm.installer.fleet_file import FleetCluster, FleetFile, load_fleet_file
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.atomic import replace_file
 
 
 def saved_fleet_path() -> Path:

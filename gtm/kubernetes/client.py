@@ -24,7 +24,7 @@ import msgspec
 from gtm.kubernetes.connection import Connections
 from gtm.kubernetes.objects import ErrorStatus, RawList
 from gtm.model.errors import ConfigError, GtmError
-from gtm.retry import parse_retry_after
+from gtm.runtime.retry import parse_retry_after
 
 if TYPE_CHECKING:
     from kubernetes.aio.client import ApiClient

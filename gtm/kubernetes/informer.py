@@ -31,7 +31,7 @@ from gtm.kubernetes.client import (
 )
 from gtm.kubernetes.objects import DecodedObjectT, ErrorStatus, KubernetesObject, Meta, ObjectChange, RawEvent
 from gtm.model.ids import ServiceKey
-from gtm.retry import MAX_RETRY_AFTER_S, Backoff
+from gtm.runtime.retry import MAX_RETRY_AFTER_S, Backoff
 
 _log = structlog.get_logger()
 

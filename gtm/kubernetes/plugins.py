@@ -22,8 +22,8 @@ import msgspec
 import structlog
 
 from gtm.kubernetes.kubeconfig import Credential, CredentialsError, ExecConfig, bearer_header
-from gtm.retry import Backoff
-from gtm.waiting import wait_for_event
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import wait_for_event
 
 _log = structlog.get_logger()
 

@@ -8,8 +8,8 @@ import shutil
 import sys
 from pathlib import Path
 
-from gtm import bundled
 from gtm.model.errors import ConfigError
+from gtm.runtime import bundled
 
 
 def check_binaries() -> None:

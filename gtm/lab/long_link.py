@@ -19,7 +19,7 @@ from gtm.lab._packet_delay import DELIVERED_PRIORITY, TUN_DEVICE
 from gtm.lab.faults.network_partition import partition_unsupported_reason
 from gtm.lab.process import LabError, log_tail
 from gtm.model.errors import ConfigError
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 
 _MAX_ROUND_TRIP_S = 1.0
 _MSS_BYTES = 1460

@@ -20,7 +20,6 @@ from gtm.api.app import api_application, health_application
 from gtm.api.auth.middleware import Authenticator
 from gtm.api.auth.oidc import OidcVerifier
 from gtm.api.auth.tokens import AccessFileWatcher
-from gtm.arrays import load_numpy
 from gtm.control.views.alerts import FleetMetrics
 from gtm.dns.geo.background import BackgroundGeography
 from gtm.federation.endpoint import ReloadingWebContext, bundle_application
@@ -53,6 +52,9 @@ from gtm.model.lineage import Takeover
 from gtm.monitor.witness.peer_lineages import LINEAGES_PATH, PeerLineages
 from gtm.monitor.witness.settings import witness_timing
 from gtm.monitor.witness.site_reports import SITE_REPORT_PATH
+from gtm.runtime.arrays import load_numpy
+from gtm.runtime.supervision import Task
+from gtm.runtime.telemetry.process import register_process_metrics
 from gtm.settings.client_options import etcd_options
 from gtm.store import keys
 from gtm.store.etcd.compaction import EtcdMaintenance
@@ -62,8 +64,6 @@ from gtm.store.etcd.space import Database
 from gtm.store.fold import listed_epoch
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.leader_election import Election
-from gtm.supervision import Task
-from gtm.telemetry.process import register_process_metrics
 from gtm.xds.assignment.gate_states import GateStateService
 from gtm.xds.assignment.lineage_check import ManagerLineage
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity

@@ -33,12 +33,12 @@ from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.monitor.witness.peer_lineages import PeerLineages
+from gtm.runtime.waiting import cancel_and_wait, wait_for_event
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.fenced_store import FencedEtcdStore
 from gtm.store.follower import Follower
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Store
-from gtm.waiting import cancel_and_wait, wait_for_event
 
 _INITIAL_READ_TIMEOUT_S = 15.0
 """Time limit for the initial read from etcd."""

@@ -56,12 +56,12 @@ from gtm.monitor.witness.settings import witness_timing
 from gtm.monitor.witness.site_reports import SentReport
 from gtm.notify.notifier import Notifier
 from gtm.policy.analysis.ingress_hosts import check_ingress_hosts, rival_claims
+from gtm.runtime.supervision import Task, TaskSupervisor
+from gtm.runtime.telemetry.process import LoopLag
 from gtm.settings.address import ListenAddress
 from gtm.store.follower import Follower
 from gtm.store.leader_election import Election, leading_gauge
 from gtm.store.protocol import Store
-from gtm.supervision import Task, TaskSupervisor
-from gtm.telemetry.process import LoopLag
 
 if TYPE_CHECKING:
     from gtm.identity.sources.svid_files import Identity, IdentityFiles

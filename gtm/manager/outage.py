@@ -19,7 +19,7 @@ from gtm.model.world import World
 from gtm.monitor.witness.local_gateways import LocalGatewayProbes
 from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.settings import WitnessTiming
-from gtm.waiting import until_tick_s
+from gtm.runtime.waiting import until_tick_s
 
 _RECONNECT_S = 60.0
 """While etcd has a leader, a process may take this long to load its state before that is an outage."""

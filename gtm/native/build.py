@@ -15,8 +15,8 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from gtm.files.atomic import replacing
 from gtm.model.errors import GtmError
+from gtm.runtime.files.atomic import replacing
 
 PACKAGE = Path(__file__).parents[1]
 FLAGS = ("-std=gnu11", "-O2", "-fPIC", "-fvisibility=hidden", "-fno-strict-aliasing", "-Wall", "-Wextra")

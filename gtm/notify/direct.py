@@ -15,13 +15,13 @@ import msgspec
 import structlog
 from prometheus_client import Counter
 
-from gtm.files.atomic import replacing
 from gtm.model.incident import Incident
 from gtm.notify.incident_messages import bounded, opening_message, resolution_message, with_incidents
 from gtm.notify.message import Notification, NotificationMessage
 from gtm.notify.webhook import NotDelivered, WebhookClient
-from gtm.retry import Backoff
-from gtm.waiting import until_tick_s
+from gtm.runtime.files.atomic import replacing
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import until_tick_s
 
 _POLL_S = 0.5
 _log = structlog.get_logger()

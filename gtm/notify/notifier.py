@@ -21,7 +21,7 @@ from gtm.notify.rollouts import replaces_a_run
 from gtm.notify.sender import Sender
 from gtm.notify.settings import NotificationSettings
 from gtm.notify.webhook import NotDelivered, WebhookClient
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.store.leader_election import Election
 from gtm.store.protocol import Store
 

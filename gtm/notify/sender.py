@@ -27,11 +27,11 @@ from gtm.notify.records import (
     sequence_of,
 )
 from gtm.notify.webhook import NotDelivered, Rejected, WebhookClient
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store.leader_election import Election
 from gtm.store.protocol import Compare, Put, Store
 from gtm.store.ranges import read_entry
-from gtm.waiting import cancel_and_wait
 
 _HAND_OVER_AFTER = 4
 """After this many failures, a manager that gets no response lets another one try."""

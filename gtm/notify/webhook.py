@@ -16,7 +16,7 @@ from gtm.monitor.checks.http_client import AllowListClient, HostForbidden, HostN
 from gtm.monitor.checks.resolver import BlockingHostLookup, system_lookup
 from gtm.notify.message import Notification, parse_webhook_secrets, signed_headers, slack_body, webhook_body
 from gtm.notify.settings import DestinationSettings, url_host
-from gtm.retry import parse_retry_after
+from gtm.runtime.retry import parse_retry_after
 
 MAX_RETRY_AFTER_S = 3600.0
 _REJECTIONS = frozenset({400, 409, 413, 422})

@@ -18,8 +18,8 @@ from gtm.renewal.identity_secret import DEFAULT_LIFETIME, parse_lifetime
 from gtm.renewal.job import SecretRenewalSettings, renew_tie_breaker, run_renewal
 from gtm.renewal.signer.client import renew_machine
 from gtm.renewal.tie_breaker_request import TieBreakerHost
+from gtm.runtime.telemetry.log import configure_daemon_logging
 from gtm.store.keys import DEFAULT_PREFIX
-from gtm.telemetry.log import configure_daemon_logging
 
 
 def _lifetime(text: str) -> timedelta:

@@ -11,11 +11,11 @@ from pathlib import Path
 import msgspec
 from prometheus_client import CollectorRegistry
 
-from gtm.files.atomic import replace_files
 from gtm.identity.key_files import replace_files_atomically
 from gtm.kubernetes.client import UNREACHABLE, KubernetesApi
 from gtm.model.errors import GtmError
 from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, PENDING_KEY, IdentitySecret
+from gtm.runtime.files.atomic import replace_files
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.fenced_store import FencedEtcdStore
 from gtm.store.known_lineages import KnownLineages

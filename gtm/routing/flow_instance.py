@@ -9,8 +9,8 @@ with convex costs (Ahuja, Magnanti, Orlin: Network Flows, section 14.3).
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from gtm.arrays import FloatArray, np
 from gtm.costs.cost_matrix import IntMatrix
+from gtm.runtime.arrays import FloatArray, np
 
 UNLIMITED = 1 << 40
 

@@ -20,9 +20,9 @@ import structlog
 import yaml
 from pydantic import BaseModel, ValidationError
 
-from gtm.files.encoding import decode_lines
 from gtm.identity.key_files import require_private
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.encoding import decode_lines
 from gtm.settings import yaml_parser
 from gtm.settings.validation_errors import (
     FieldError,

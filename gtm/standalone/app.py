@@ -28,7 +28,9 @@ from gtm.manager.settings import StandaloneSettings
 from gtm.model.errors import NotSaved
 from gtm.model.name_servers import NameServerCheck
 from gtm.model.world import World
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
+from gtm.runtime.supervision import Task
+from gtm.runtime.telemetry.process import register_process_metrics
 from gtm.standalone import ports
 from gtm.standalone.discovery import StandaloneInstance, serve_instance_discovery
 from gtm.standalone.drain_check._drills import DrillNameServerCheck
@@ -50,8 +52,6 @@ from gtm.standalone.state_dir import DATABASE, load_token, node_identity, prepar
 from gtm.store import codec, keys
 from gtm.store.protocol import Delete, DeletePrefix, Put, Store
 from gtm.store.sqlite import SqliteStore
-from gtm.supervision import Task
-from gtm.telemetry.process import register_process_metrics
 
 _DEFERRED = ("witnesses/", "ledger/", "elections/", keys.CLOCK)
 """The keys that failover depends on. Their writers do not wait for the disk."""

@@ -19,7 +19,6 @@ from gtm.control.writes import transactions
 from gtm.control.writes.file_ownership import keys_left_out
 from gtm.control.writes.plan_change import prepare
 from gtm.dns.zones.size_limits import check_zone_sizes
-from gtm.files.watcher import FileWatcher
 from gtm.incidents.wording import FILE_REJECTED
 from gtm.model.document import Document, Witness
 from gtm.model.errors import ConfigError, StaleWrite, StoreUnavailable
@@ -30,7 +29,8 @@ from gtm.model.world import World
 from gtm.policy.finding import Severity
 from gtm.policy.load import LoadedManifest, ValidatedResources, load_manifest_text
 from gtm.policy.multicluster.implicit_services import IMPLIED_BY_ANNOTATION
-from gtm.retry import Backoff
+from gtm.runtime.files.watcher import FileWatcher
+from gtm.runtime.retry import Backoff
 from gtm.standalone.resource_file import read_resource_file
 from gtm.store.protocol import Put, Store
 from gtm.store.ranges import read_entry

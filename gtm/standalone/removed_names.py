@@ -10,9 +10,9 @@ import msgspec
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.supervisor.removed_names import MIN_QUERIES, RemovedNames, SavedRemoval, names_with_addresses
 from gtm.model.errors import StoreUnavailable
+from gtm.runtime.waiting import until_tick_s
 from gtm.store.protocol import Put, Store
 from gtm.store.ranges import read_entry
-from gtm.waiting import until_tick_s
 
 REMOVED_NAMES_KEY = "standalone/removed-names"
 _CHECK_EVERY_S = 2.0

@@ -4,8 +4,8 @@
 import stat
 from pathlib import Path
 
-from gtm.files.encoding import decode_text
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.encoding import decode_text
 from gtm.settings.yaml_parser import MAX_BYTES
 
 

@@ -22,7 +22,8 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.lineage import Lineage
 from gtm.model.world import World
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import until_tick_s
 from gtm.store import codec, keys
 from gtm.store.bulk.stored_format import UNDO
 from gtm.store.bulk.view import BulkView
@@ -31,7 +32,6 @@ from gtm.store.epochs import epoch_write, listed_lineage, next_epoch, with_new_l
 from gtm.store.fold import changed_keys, fold_batch, fold_listing, listed_epoch
 from gtm.store.known_lineages import FencedStore, KnownLineages
 from gtm.store.protocol import Entry, Listing, RevisionBatch, Store, StoreKeyChange
-from gtm.waiting import until_tick_s
 
 OnWorld = Callable[[World, frozenset[str]], None]
 

@@ -9,8 +9,8 @@ import msgspec
 import structlog
 from msgspec.structs import replace
 
-from gtm.files.atomic import replacing, sync_to_disk, write_file
 from gtm.model.lineage import Lineage, latest_lineages
+from gtm.runtime.files.atomic import replacing, sync_to_disk, write_file
 from gtm.store.protocol import Listing
 
 _log = structlog.get_logger()

@@ -16,10 +16,10 @@ import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
+from gtm.runtime.waiting import wait_for_event
 from gtm.store import codec, keys
 from gtm.store.codec import LeaderRecord
 from gtm.store.protocol import Compare, Entry, Put, Store
-from gtm.waiting import wait_for_event
 
 _log = structlog.get_logger()
 LEASE_S = 9

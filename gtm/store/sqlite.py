@@ -16,10 +16,10 @@ from pathlib import Path
 import structlog
 
 from gtm.model.errors import NotSaved, StoreUnavailable
+from gtm.runtime.waiting import wait_for_event
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Committed, Compare, DeletePrefix, RevisionBatch, WriteOperation
 from gtm.store.sqlite_file import SqliteFile
-from gtm.waiting import wait_for_event
 
 MAX_HISTORY_REVISIONS = 2048
 MAX_HISTORY_BYTES = 16 * 1024 * 1024

@@ -24,7 +24,8 @@ from gtm.model.document import KINDS
 from gtm.model.document_base import API_VERSION
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import wait_for_event
 from gtm.sync.copies import SyncContext
 from gtm.sync.deletions import Deleter
 from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused
@@ -57,7 +58,6 @@ from gtm.sync.status import (
     service_state,
 )
 from gtm.sync.writer import ResourceWriter
-from gtm.waiting import wait_for_event
 
 _log = structlog.get_logger()
 

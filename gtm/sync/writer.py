@@ -11,7 +11,7 @@ from gtm.api.client import ApiClient, ConditionalBody
 from gtm.api.http.conditional import etag_of
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite
 from gtm.model.ids import DocumentKey
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.sync.reconcile import JsonObject, key_of
 
 _log = structlog.get_logger()

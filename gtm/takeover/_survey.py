@@ -7,6 +7,7 @@ from dataclasses import dataclass
 
 from gtm.model.lineage import Lineage, latest_lineages
 from gtm.model.world import World
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store.protocol import Listing
 from gtm.takeover._processes import ProcessState, lineages_known_at, processes_at, read_states
 from gtm.takeover.host import RecoverySite
@@ -19,7 +20,6 @@ from gtm.takeover.member_state import (
     with_derived_services,
     world_of,
 )
-from gtm.waiting import cancel_and_wait
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -20,8 +20,8 @@ from google.protobuf.empty_pb2 import Empty
 from google.protobuf.message import DecodeError
 from google.protobuf.unknown_fields import UnknownFieldSet
 
-from gtm.files.atomic import sync_to_disk
 from gtm.model.errors import GtmError
+from gtm.runtime.files.atomic import sync_to_disk
 
 # Record types and field numbers of etcd's walpb and raftpb, which are the same from 3.4 to 3.7.
 _METADATA, _ENTRY, _STATE, _CRC_RECORD, _SNAPSHOT = 1, 2, 3, 4, 5

@@ -17,9 +17,9 @@ from contextlib import asynccontextmanager, contextmanager
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from gtm.files.atomic import replace_file, sync_to_disk
 from gtm.identity.sources.expiry import file_dates, require_valid
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.atomic import replace_file, sync_to_disk
 from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.takeover.data_dir import commit_log, database_path, inspect_log, log_files, set_aside
 from gtm.takeover.host import RecoveryError

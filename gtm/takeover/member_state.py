@@ -15,13 +15,13 @@ import msgspec
 from etcd3 import etcdrpc
 from prometheus_client import CollectorRegistry
 
-from gtm.files.atomic import replacing, sync_to_disk
 from gtm.identity.sources.expiry import CertificateExpired, etcd_dates, require_valid
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable
 from gtm.model.lineage import Lineage
 from gtm.model.world import World
-from gtm.retry import Backoff
+from gtm.runtime.files.atomic import replacing, sync_to_disk
+from gtm.runtime.retry import Backoff
 from gtm.store import keys
 from gtm.store.bulk.view import BulkView
 from gtm.store.epochs import listed_lineage

@@ -9,7 +9,7 @@ from gtm.model.errors import StaleWrite
 from gtm.model.lineage import Lineage
 from gtm.model.override import TAKEOVER_PREFIX, Action, Override
 from gtm.model.world import World
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.store import codec, keys
 from gtm.store.epochs import listed_lineage, takeover_write
 from gtm.store.plan_time import MARK_S

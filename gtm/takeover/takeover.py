@@ -16,10 +16,10 @@ from pathlib import Path
 import msgspec
 
 from gtm.control.writes.transactions import Actor
-from gtm.files.atomic import replace_file, replacing
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.model.lineage import Lineage, latest_lineages
 from gtm.model.world import World
+from gtm.runtime.files.atomic import replace_file, replacing
 from gtm.store.protocol import Listing
 from gtm.takeover._processes import ProcessState
 from gtm.takeover._survey import Survey, survey_site

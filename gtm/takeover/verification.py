@@ -6,7 +6,7 @@ import shlex
 from collections.abc import Callable, Sequence
 
 from gtm.model.lineage import Lineage
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.store import keys
 from gtm.store.epochs import listed_lineage
 from gtm.takeover._processes import ExpiredIdentity, NoResponse, NotRunning, declared_processes, read_state

@@ -24,7 +24,15 @@ IMPURE = {
 PURE = (
     *("gtm.renewal.agent_request", "gtm.renewal.ca_secret", "gtm.renewal.identity_secret"),
     *("gtm.control.views.decision_log", "gtm.control.views.flows", "gtm.control.diagnostics.reported_state"),
-    *("gtm.model", "gtm.health", "gtm.routing", "gtm.policy", "gtm.costs", "gtm.arrays", "gtm.forecast"),
+    *(
+        "gtm.model",
+        "gtm.health",
+        "gtm.routing",
+        "gtm.policy",
+        "gtm.costs",
+        "gtm.runtime.arrays",
+        "gtm.forecast",
+    ),
     *(f"gtm.control.views.{name}" for name in ("address_checks", "dns_rates", "time_series", "traffic")),
     *(
         "gtm.store.keys",

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Retry delays come from gtm.retry: no other module computes a backoff or sleeps in an error handler."""
+"""Retry delays come from gtm.runtime.retry: no other module computes a backoff or sleeps in an error handler."""
 
 import ast
 import re
@@ -62,11 +62,11 @@ def test_no_module_has_its_own_backoff():
     found = [
         f"{source.name}:{node.lineno}"
         for source in modules()
-        if source.module not in {"gtm.retry", *NOT_BACKOFF}
+        if source.module not in {"gtm.runtime.retry", *NOT_BACKOFF}
         for node in ast.walk(source.tree)
         if is_backoff(node)
     ]
-    assert not found, f"use gtm.retry.Backoff in {found}"
+    assert not found, f"use gtm.runtime.retry.Backoff in {found}"
 
 
 @pytest.mark.parametrize(

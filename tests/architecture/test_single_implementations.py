@@ -13,10 +13,10 @@ RENAME = r"\bos\.(replace|rename)\(|\b\w*(temp|tmp|staged)\w*\.(replace|rename)\
 @pytest.mark.parametrize(
     ("pattern", "owner"),
     [
-        (RENAME, "gtm.files.atomic"),
-        (r"\bos\.f(data)?sync\(", "gtm.files.atomic"),
-        (r"\.st_[mc]time_ns\b", "gtm.files.changes"),
-        (r"\binotify_\w+\(", "gtm.files.write_events"),
+        (RENAME, "gtm.runtime.files.atomic"),
+        (r"\bos\.f(data)?sync\(", "gtm.runtime.files.atomic"),
+        (r"\.st_[mc]time_ns\b", "gtm.runtime.files.changes"),
+        (r"\binotify_\w+\(", "gtm.runtime.files.write_events"),
         (r"\bAbstractResolver\b|\bCheckedAddresses\(", "gtm.monitor.checks.http_client"),
     ],
 )

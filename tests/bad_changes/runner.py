@@ -14,9 +14,9 @@ from structlog.testing import capture_logs
 
 from gtm.api.client import ApiUnreachable
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite, StoreUnavailable
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.sync.controller import SyncController
 from gtm.sync.reconcile import UNDO_IF_BROKEN
-from gtm.waiting import cancel_and_wait
 from tests.bad_changes.clients import Clients
 from tests.bad_changes.fleet import ClusterInMemory, Fleet
 from tests.bad_changes.judge import Call, Harm, History, Page, violations

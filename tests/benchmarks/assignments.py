@@ -33,7 +33,7 @@ from gtm.model.world import World
 from gtm.policy.analysis.rules import analyze
 from gtm.policy.load import load_documents
 from gtm.routing.compute import PlanCache, replan
-from gtm.telemetry.responsive import tune_interpreter_for_latency
+from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
 from gtm.xds.gateway.localize import (
     GatewayTlsKeyPairs,
     LocalEndpoint,

@@ -16,7 +16,7 @@ from gtm.control.preview.warnings import preview
 from gtm.control.writes.plan_change import prepare, with_changes_applied
 from gtm.policy.load import load_documents
 from gtm.routing.compute import compute_plan
-from gtm.telemetry.responsive import tune_interpreter_for_latency
+from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
 from tests.benchmarks.assignments import reachable_world, with_policies
 from tests.benchmarks.routing_worlds import Size
 from tests.support.standalone import zone

@@ -20,10 +20,10 @@ import yaml
 
 from gtm.model.ids import ServiceKey
 from gtm.model.single_active import ActiveRecord
+from gtm.runtime.telemetry.log import configure_logging
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.protocol import Put
-from gtm.telemetry.log import configure_logging
 from tests.integration.agent.two_clusters import DB, two_clusters
 from tests.support.envoy import Envoy, eventually, write_file
 from tests.support.gateway_world import service_document

@@ -22,7 +22,7 @@ from gtm.identity.ca.operations import init_trust_domain
 from gtm.model.document_base import API_VERSION
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import ExportedKubernetesService
-from gtm.telemetry.log import configure_logging
+from gtm.runtime.telemetry.log import configure_logging
 from tests.benchmarks.database import (
     ADDRESSES,
     MODES,

@@ -25,7 +25,7 @@ import aiohttp
 import grpc
 
 from gtm.model.syntax.quantity import parse_duration
-from gtm.telemetry.log import configure_logging
+from gtm.runtime.telemetry.log import configure_logging
 from tests.benchmarks.distance_backend import GRPC_METHOD
 from tests.benchmarks.distance_lab import (
     DOWNLOADS,

@@ -52,10 +52,10 @@ from gtm.lab.readiness import unsteady_reasons
 from gtm.model.errors import GtmError
 from gtm.model.ids import ServiceKey
 from gtm.model.syntax.quantity import parse_duration
+from gtm.runtime.telemetry.log import configure_logging
 from gtm.store import keys
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Delete
-from gtm.telemetry.log import configure_logging
 from tests.benchmarks.failover_lab import (
     FAULTS,
     PER_SECOND,

@@ -13,7 +13,7 @@ from functools import partial
 from pathlib import Path
 from unittest.mock import patch
 
-from gtm.telemetry.log import configure_logging
+from gtm.runtime.telemetry.log import configure_logging
 from tests.integration.gateways.mesh import ask, keep_alive_session
 from tests.support.envoy import Envoy, eventually
 from tests.support.partner_fleets import partner_fleets

@@ -17,10 +17,10 @@ from pathlib import Path
 from statistics import median
 from types import SimpleNamespace
 
+from gtm.runtime.telemetry.log import configure_logging
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.protocol import Put
-from gtm.telemetry.log import configure_logging
 from tests.benchmarks import mtls
 from tests.benchmarks.gateway_throughput import CONNECTIONS, Pair, cpu_per_request_us, serve
 from tests.integration.agent.stage import WEB, stage

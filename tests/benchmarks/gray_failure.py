@@ -18,7 +18,7 @@ from gtm.lab.demo.gray_failure import GrayFailureDemoResult, measure_gray_failur
 from gtm.lab.demo.observer import Observer
 from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.lab import Lab
-from gtm.telemetry.log import configure_logging
+from gtm.runtime.telemetry.log import configure_logging
 
 SYMPTOMS, ACTIONS = ("errors", "latency"), ("shift", "alert")
 COLUMNS = {

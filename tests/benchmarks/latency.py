@@ -51,12 +51,12 @@ from gtm.lab.topology import DNS_ORIGIN
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.report import ServiceReport
 from gtm.model.vote import WitnessHeartbeat
+from gtm.runtime.telemetry.log import configure_logging
 from gtm.store import keys
 from gtm.store.codec import decode, encode
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.protocol import Compare, Delete, Put
-from gtm.telemetry.log import configure_logging
 from tests.benchmarks.crowd import Crowd
 from tests.benchmarks.latency_clients import Caller, Resolver
 from tests.support.waiting import until_answered

@@ -9,7 +9,7 @@ The target covers the time from the command's list of steps, where an operator c
 import time
 from collections import defaultdict
 
-from gtm.telemetry.log import configure_logging
+from gtm.runtime.telemetry.log import configure_logging
 from tests.benchmarks.switchover import measure, report
 from tests.database.application import running_application
 from tests.support.command import finish

@@ -25,8 +25,8 @@ from gtm.routing.compute import PlanCache, ReplanResult, replan
 from gtm.routing.simulation.cluster_load import plan_loads
 from gtm.routing.simulation.impact import Outlook, forecast_baseline, forecast_from_baseline
 from gtm.routing.simulation.scenarios import without_clusters
+from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
 from gtm.store import keys
-from gtm.telemetry.responsive import tune_interpreter_for_latency
 from tests.benchmarks.routing_worlds import Size, large_world
 from tests.support.fleet_records import report
 

@@ -35,12 +35,12 @@ from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, Withdrawal
 from gtm.model.vote import GatewayReachability, Vantage
 from gtm.model.world import World
+from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
 from gtm.store import keys
 from gtm.store.codec import StoreRecord, encode
 from gtm.store.fold import fold_batch
 from gtm.store.protocol import StoreKeyChange
 from gtm.store.state_file import dump_world, records_of
-from gtm.telemetry.responsive import tune_interpreter_for_latency
 from gtm.xds.resource import XdsSnapshot, changed_resources
 from gtm.xds.snapshot import assemble_assignment, prepare_translation
 from gtm_agent.reporting.load import shard_load_reports

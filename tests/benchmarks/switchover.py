@@ -12,7 +12,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from statistics import median
 
-from gtm.telemetry.log import configure_logging
+from gtm.runtime.telemetry.log import configure_logging
 from tests.database import guide
 from tests.database.fleet import DATABASE_ADDRESSES, DatabaseLab, replicated_postgres
 from tests.database.patroni import running_patroni

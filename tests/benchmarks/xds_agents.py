@@ -33,12 +33,12 @@ from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.model.document import Witness
 from gtm.model.errors import GtmError
 from gtm.model.ids import Position, ServiceKey
+from gtm.runtime.telemetry.log import configure_logging
+from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.protocol import Put
-from gtm.telemetry.log import configure_logging
-from gtm.telemetry.responsive import tune_interpreter_for_latency
-from gtm.waiting import cancel_and_wait
 from gtm.xds.assignment.client import AssignmentClient
 from gtm.xds.resource import ASSIGNMENT, ENDPOINT, XdsSnapshot
 from gtm.xds.resources.names import MARKER, egress_cluster

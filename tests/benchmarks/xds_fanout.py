@@ -29,7 +29,7 @@ import uvloop
 from prometheus_client import CollectorRegistry
 
 from gtm.model.ids import Position
-from gtm.telemetry.responsive import tune_interpreter_for_latency
+from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
 from gtm.xds.resource import ENDPOINT, Resource, make_snapshot
 from gtm.xds.server import response_cache
 from gtm.xds.server.grpc_server import ClientStatus, SnapshotCache, XdsServer

@@ -25,10 +25,10 @@ from statistics import median
 
 from gtm.control.views.fleet import gateway_views
 from gtm.policy.load import load_documents
+from gtm.runtime.telemetry.log import configure_logging
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.protocol import Put
-from gtm.telemetry.log import configure_logging
 from tests.integration.agent.stage import SmallManager, Stage, stage
 from tests.support.waiting import until_answered
 

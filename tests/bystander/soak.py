@@ -5,7 +5,7 @@ import asyncio
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
-from gtm.waiting import stop_tasks, wait_for_event
+from gtm.runtime.waiting import stop_tasks, wait_for_event
 from tests.bystander import operations
 from tests.bystander.bad_clients import abandon_requests, miss_deadlines
 from tests.bystander.clients import CLIENT_ERRORS, TrafficPath, describe_error

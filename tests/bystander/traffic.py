@@ -7,7 +7,7 @@ from contextlib import aclosing, asynccontextmanager, closing
 from dataclasses import dataclass
 from itertools import count
 
-from gtm.waiting import stop_tasks, wait_for_event
+from gtm.runtime.waiting import stop_tasks, wait_for_event
 from tests.bystander.backend import TICK_S
 from tests.bystander.clients import CLIENT_ERRORS, TcpPath, TrafficPath, describe_error
 from tests.bystander.verdict import Failure, Observations

@@ -28,8 +28,8 @@ from gtm.model.interception import (
     CaptureRules,
     ExportedKubernetesService,
 )
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.settings.load import load_settings
-from gtm.waiting import cancel_and_wait
 from gtm.xds.sidecar.node import SidecarNodeMetadata
 from gtm_agent.gateways.assignment_cache import AssignmentCache
 from gtm_agent.identities import AgentIdentityFiles

@@ -6,7 +6,7 @@ from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from functools import partial
 
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from tests.support.waiting import until_answered
 
 _PAUSE_S = 0.25

@@ -21,9 +21,9 @@ import pytest
 import yaml
 from prometheus_client import CollectorRegistry
 
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import hook_keys
 from gtm.store.etcd.store import EtcdClientConfig, EtcdStore, TlsFiles
-from gtm.waiting import cancel_and_wait
 from tests.database.application import running_application
 from tests.database.fleet import OTHER_SITE
 from tests.support import postgres

@@ -12,7 +12,7 @@ from typing import NamedTuple
 
 import asyncpg
 
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from tests.support.waiting import until, until_answered
 
 CREATE_TABLE = "create table orders (id text primary key)"

@@ -7,7 +7,7 @@ from contextlib import asynccontextmanager, closing, suppress
 from functools import partial
 from itertools import groupby
 
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from tests.support.waiting import until_answered
 from tests.upgrade.fleet import wait_until_empty
 

@@ -9,9 +9,9 @@ from contextlib import asynccontextmanager
 from prometheus_client import CollectorRegistry
 
 from gtm.api.client import ApiClient
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.store import EtcdStore
-from gtm.waiting import cancel_and_wait
 from tests.disaster.clients import Clients, resolve
 from tests.disaster.database import Database
 from tests.disaster.fleet import GTM_ROLES, DisasterLab

@@ -7,7 +7,7 @@ import time
 import traceback
 from pathlib import Path
 
-from gtm.telemetry.log import configure_logging
+from gtm.runtime.telemetry.log import configure_logging
 from tests.disaster.runner import play
 from tests.disaster.scenario import generate
 from tests.support.network import own_network

@@ -22,7 +22,7 @@ from gtm.lab.faults.overload import BackendControl
 from gtm.lab.lab import Lab
 from gtm.lab.setup.manifests import render_services
 from gtm.model.document.drill_plan import BackendFault
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from tests.conformance.test_prometheus import charts
 from tests.e2e.test_documents import SCRIPT
 from tests.e2e.world import MARKS, World, eventually

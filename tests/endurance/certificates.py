@@ -35,9 +35,9 @@ from gtm.lab.reaper import start_reaper
 from gtm.model.errors import GtmError
 from gtm.renewal.connections import open_etcd
 from gtm.renewal.job import SecretRenewalSettings, run_renewal
+from gtm.runtime.telemetry.log import configure_logging
 from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.etcd.rbac import bootstrap_etcd
-from gtm.telemetry.log import configure_logging
 from tests.endurance.cut_off import Outcome, count_requests, restart_gateways, send_load
 from tests.endurance.world import AWAY, HOME, World, is_whole, start_world
 from tests.support.etcd import EtcdCluster, EtcdTls, scratch_dir

@@ -25,7 +25,7 @@ from gtm.lab.load import LoadConfig, LoggedRequest
 from gtm.lab.topology import ManagerLayout
 from gtm.model.errors import GtmError
 from gtm.model.syntax.quantity import parse_duration
-from gtm.telemetry.log import configure_logging
+from gtm.runtime.telemetry.log import configure_logging
 from tests.support.long_link import DefaultSettingsLab, edited_yaml, network_with
 
 _PRODUCTION_ETCD_FLAGS = ("--heartbeat-interval=250", "--election-timeout=2500")

@@ -20,7 +20,7 @@ from gtm.drill.report.result import Expectation, Report
 from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.lab.demo._standby import add_database
 from gtm.lab.lab import Lab
-from gtm.telemetry.log import configure_logging
+from gtm.runtime.telemetry.log import configure_logging
 from tests.support.command import Command, Ran
 from tests.support.waiting import until_answered
 

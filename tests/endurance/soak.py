@@ -27,7 +27,7 @@ from gtm.api.client import ApiUnreachable
 from gtm.control.writes import audit_store
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.ids import Position
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.store.etcd.compaction import EtcdMaintenance
 from gtm.store.etcd.error_codes import Compacted
 from tests.endurance import soak_fleet as fleet

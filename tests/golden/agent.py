@@ -22,11 +22,11 @@ from prometheus_client import CollectorRegistry
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import keys
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 from gtm.xds.gates.control import GateCounters
 from gtm.xds.gates.gate import GATE_PREFIX, GatePosition
 from gtm.xds.gateway.bootstrap import render_bootstrap

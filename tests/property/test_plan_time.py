@@ -15,6 +15,7 @@ from gtm.model.document import Witness
 from gtm.model.errors import StoreUnavailable
 from gtm.model.override import Action, Override
 from gtm.model.vote import WitnessHeartbeat
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.epochs import takeover_write
 from gtm.store.follower import Follower
@@ -22,7 +23,6 @@ from gtm.store.memory import MemoryStore
 from gtm.store.plan_time import mark_plan_time
 from gtm.store.protocol import Listing, Put
 from gtm.store.state_file import dump_world, load_world
-from gtm.waiting import cancel_and_wait
 from tests.support.virtual_time import run_in_virtual_time
 
 SITES = ("eu", "us")

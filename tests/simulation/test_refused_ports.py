@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import pytest
 
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.xds.gateway.localize import LocalEndpoint
 from gtm.xds.resources.names import local_tcp_cluster
 from gtm_agent.health._connect_probes import ConnectResult

@@ -9,11 +9,11 @@ from gtm.model.ids import ServiceKey
 from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.registry import WitnessView
 from gtm.monitor.witness.settings import WitnessTiming
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import keys
 from gtm.store.codec import decode, encode
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 from tests.support.ingress_records import balancer, ingress_report
 from tests.support.waiting import until_answered
 from tests.unit.monitor.witness.worlds import cluster, puts

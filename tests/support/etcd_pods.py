@@ -20,7 +20,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, contextmanager, supp
 from functools import cache, partial
 from pathlib import Path
 
-from gtm.files.atomic import replace_file
+from gtm.runtime.files.atomic import replace_file
 from tests.support.kubernetes import tool
 from tests.support.ports import free_port
 from tests.support.waiting import until_answered

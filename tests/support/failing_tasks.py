@@ -5,7 +5,7 @@ import asyncio
 from collections import Counter, defaultdict
 from dataclasses import replace
 
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from tests.support.waiting import until
 
 

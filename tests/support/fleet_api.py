@@ -13,10 +13,10 @@ from gtm.api.roles import AuthMethod, Caller, Role
 from gtm.installer.fleet_api import FleetApi
 from gtm.manager.break_glass import BreakGlassBackend, FixedCallerAuthenticator
 from gtm.policy.load import load_documents
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 
 
 @asynccontextmanager

@@ -10,10 +10,10 @@ from gtm.manager.planning.loop import Planner
 from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.settings import WitnessTiming
 from gtm.policy.load import load_documents
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.follower import Follower
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 from tests.support.standalone import zone
 from tests.support.targets import FRA1, FRA2, fleet, results, service
 from tests.support.waiting import until

@@ -5,7 +5,7 @@ import asyncio
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
 from functools import partial
 
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from tests.support.waiting import until_answered
 from tests.upgrade.fleet import Fleet, wait_until_empty
 from tests.upgrade.release import Release

@@ -16,8 +16,8 @@ from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
 from gtm.api.client import ApiClient
-from gtm.files.atomic import replace_file
 from gtm.model.errors import GtmError
+from gtm.runtime.files.atomic import replace_file
 from tests.support.command import Ran, finish
 from tests.support.ports import free_port
 from tests.support.waiting import until_answered

@@ -16,7 +16,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.multicluster_service import GatewayAddressesOnPort
 from gtm.model.report import Gateway, GatewayLimits, GatewayPorts
-from gtm.waiting import until_tick_s
+from gtm.runtime.waiting import until_tick_s
 from gtm_agent.addresses.resolver import CachingResolver
 from gtm_agent.kubernetes.core_types import KubeService
 from gtm_agent.settings import GatewaySettings

@@ -16,7 +16,7 @@ import structlog
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.report import Gateway, GatewayPorts
-from gtm.waiting import until_tick_s
+from gtm.runtime.waiting import until_tick_s
 from gtm_agent.addresses.resolver import CachingResolver
 from gtm_agent.services import LoadBalancerAddress
 

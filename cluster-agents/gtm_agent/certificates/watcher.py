@@ -22,7 +22,7 @@ from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
 from gtm.model.server_certificate import OverdueServerCertificate
 from gtm.monitor.checks.tls_chain import ServerChain, parse_chain
-from gtm.waiting import wait_for_event
+from gtm.runtime.waiting import wait_for_event
 from gtm.xds.gateway.host_certificates import HostCertificate, HostKeyPair, hostname_error
 from gtm.xds.resource import XdsSnapshot
 from gtm_agent.certificates.key_pairs import parse_key_pair

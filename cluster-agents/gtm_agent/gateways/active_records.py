@@ -15,7 +15,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.lineage import Takeover
 from gtm.model.single_active import ActiveCluster, ActiveRecord
 from gtm.model.world import World
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.store import codec, keys
 from gtm.store.codec import decode_or_none
 from gtm.store.known_lineages import KnownLineages

@@ -10,8 +10,8 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from gtm.files.atomic import replace_file
 from gtm.model.ids import Position, PositionText
+from gtm.runtime.files.atomic import replace_file
 from gtm.xds.resource import Resource, XdsSnapshot, make_snapshot
 
 _log = structlog.get_logger()

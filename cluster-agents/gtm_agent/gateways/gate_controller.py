@@ -14,7 +14,7 @@ import structlog
 
 from gtm.model.ids import ServiceKey
 from gtm.model.single_active import ActiveCluster, GateReport
-from gtm.waiting import wait_for_event
+from gtm.runtime.waiting import wait_for_event
 from gtm.xds.gates.envoy_gates import GateOrder, GateOrders, LocalGateState
 from gtm.xds.leader.orders import LeaderChecks
 from gtm.xds.resource import ENDPOINT, Resource, XdsSnapshot

@@ -10,7 +10,7 @@ from collections.abc import Callable, Collection
 
 from prometheus_client import CollectorRegistry, Gauge
 
-from gtm.waiting import wait_for_event
+from gtm.runtime.waiting import wait_for_event
 from gtm.xds.gateway.grpc_clients import GatewayEgressAddresses, build_grpc_client_snapshot
 from gtm.xds.resource import XdsSnapshot
 from gtm.xds.server.grpc_server import XdsServer

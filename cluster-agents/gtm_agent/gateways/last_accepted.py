@@ -11,7 +11,7 @@ from pathlib import Path
 
 import structlog
 
-from gtm.waiting import until_tick_s
+from gtm.runtime.waiting import until_tick_s
 from gtm.xds.resource import XdsSnapshot
 from gtm_agent.gateways.assignment_cache import AssignmentCache
 from gtm_agent.gateways.replica_set import GatewayReplicas

@@ -12,10 +12,10 @@ from pathlib import Path
 
 import structlog
 
-from gtm.files.atomic import replace_file
 from gtm.model.private_ranges import Network, parse_ranges
 from gtm.monitor.witness.registry import WitnessView
-from gtm.waiting import until_tick_s, wait_for_event
+from gtm.runtime.files.atomic import replace_file
+from gtm.runtime.waiting import until_tick_s, wait_for_event
 
 _log = structlog.get_logger()
 

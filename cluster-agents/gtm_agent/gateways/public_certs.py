@@ -13,7 +13,7 @@ import structlog
 
 from gtm.identity.sources.file_watcher import POLL_S
 from gtm.model.errors import ConfigError
-from gtm.waiting import until_tick_s
+from gtm.runtime.waiting import until_tick_s
 from gtm_agent.settings import GatewaySettings
 
 _log = structlog.get_logger()

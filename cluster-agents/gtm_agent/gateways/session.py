@@ -15,7 +15,7 @@ import structlog
 
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.report import GatewayStatus, Nack, SideTraffic
-from gtm.waiting import wait_for_event
+from gtm.runtime.waiting import wait_for_event
 from gtm.xds.gates.control import MAX_WAIT_S, GateCounters
 from gtm.xds.gates.envoy_gates import EnvoyGates, GateOrders
 from gtm.xds.gateway.attempt_stats import can_count_attempts, can_count_responses

@@ -9,8 +9,8 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from gtm.files.atomic import replace_file
 from gtm.model.ids import ServiceKey
+from gtm.runtime.files.atomic import replace_file
 from gtm.xds.gates.envoy_gates import clusters_by_service
 from gtm.xds.leader.clusters import session_clusters
 from gtm.xds.resource import CLUSTER, Resource, XdsSnapshot, resource_from_bytes

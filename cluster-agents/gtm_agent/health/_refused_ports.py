@@ -20,7 +20,7 @@ from typing import NamedTuple
 import structlog
 
 from gtm.model.ids import ServiceKey
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.xds.gateway.localize import LocalEndpoint
 from gtm.xds.resources.names import service_of
 from gtm_agent.health._connect_probes import MAX_PORTS, Connect, ConnectResult, connect_to_any

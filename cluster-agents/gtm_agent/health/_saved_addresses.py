@@ -7,7 +7,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from gtm.files.atomic import replace_file
+from gtm.runtime.files.atomic import replace_file
 
 _log = structlog.get_logger()
 

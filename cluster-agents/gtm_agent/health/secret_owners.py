@@ -17,12 +17,12 @@ from gtm.model.check_secrets import ForeignSecret, foreign_secrets
 from gtm.model.errors import StoreUnavailable
 from gtm.model.report import ClusterProfile
 from gtm.monitor.checks.settings import CheckSettings
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import wait_for_event
 from gtm.store import keys
 from gtm.store.codec import decode_or_none
 from gtm.store.protocol import Store
 from gtm.store.ranges import read_entry
-from gtm.waiting import wait_for_event
 from gtm_agent.health._saved_addresses import SavedAddresses
 from gtm_agent.health.observer import ServiceDiscoverySource
 from gtm_agent.services import DiscoveredService, DiscoveredServices

@@ -31,7 +31,7 @@ from gtm.model.hook import (
     HookResult,
     HookState,
 )
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.store import hook_keys
 from gtm.store.codec import decode_or_none
 from gtm.store.protocol import Compare, Entry, Listing, Put, Store

@@ -13,8 +13,8 @@ from gtm.kubernetes.client import NOT_FOUND, UNREACHABLE, KubernetesApi, Kuberne
 from gtm.kubernetes.informer import Informer, WatchedResource
 from gtm.kubernetes.objects import KubernetesObject
 from gtm.model.hook import HookOrder, HookResult, HookRole, HookState
-from gtm.retry import Backoff
-from gtm.waiting import cancel_and_wait, wait_for_event
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait, wait_for_event
 from gtm_agent.hooks.jobs import DEADLINE_EXCEEDED, EXECUTION_LABEL, Job, Pod, job_name
 from gtm_agent.hooks.output import LogScanner
 from gtm_agent.hooks.runner import execution_id, not_started, unknown

@@ -14,9 +14,9 @@ from gtm.kubernetes.informer import Informer, WatchedResource
 from gtm.kubernetes.objects import KubernetesObject
 from gtm.model.errors import GtmError
 from gtm.model.hook import ROLE_LABEL, HookInventory, HookOrder, HookResult, InstalledHook
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait, wait_for_event
 from gtm.store.protocol import Listing, Store
-from gtm.waiting import cancel_and_wait, wait_for_event
 from gtm_agent.hooks.job_watch import API_FAILURES, JobWatch, delete_job, jobs_path
 from gtm_agent.hooks.jobs import HOOK_LABEL, STARTED_ANNOTATION, CronJob, Job, job_name, suspended_job
 from gtm_agent.hooks.runner import Claim, not_started

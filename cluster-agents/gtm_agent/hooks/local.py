@@ -18,8 +18,8 @@ import msgspec
 
 from gtm.model.hook import DEFAULT_TIMEOUT_S, HookInventory, HookOrder, HookResult, InstalledHook
 from gtm.model.ids import ServiceKey
-from gtm.retry import Backoff
-from gtm.waiting import until_tick_s
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import until_tick_s
 from gtm_agent.hooks.runner import Claim, execution_id, not_started, unknown
 
 _SOCKETS = Path("/run/gtm-hooks")

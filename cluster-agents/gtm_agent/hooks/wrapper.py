@@ -24,7 +24,7 @@ from contextlib import suppress
 from io import FileIO
 from pathlib import Path
 
-from gtm.files.atomic import sync_to_disk
+from gtm.runtime.files.atomic import sync_to_disk
 from gtm_agent.hooks.output import LogScanner
 
 _VARIABLES = ("HOOK_ROLE", "NAMESPACE", "PLAN", "SERVICE", "FROM", "TO", "FENCED", "DEMOTE_OUTPUT")

@@ -16,10 +16,10 @@ from gtm.kubernetes.objects import KubernetesObject
 from gtm.model.hosts.status import HostStatus, unserved_hosts
 from gtm.model.ids import ServiceKey
 from gtm.model.world import World
+from gtm.runtime.waiting import until_tick_s
 from gtm.store import keys
 from gtm.store.protocol import Listing, RevisionBatch, Store
 from gtm.store.world_builder import WorldBuilder
-from gtm.waiting import until_tick_s
 from gtm_agent.kubernetes.events import KubeEventSubject, warning_event
 
 _log = structlog.get_logger()

@@ -7,7 +7,7 @@ import structlog
 
 from gtm.kubernetes.client import UNREACHABLE, KubernetesApi, KubernetesApiError
 from gtm.kubernetes.objects import KubernetesObject
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 
 _log = structlog.get_logger()
 

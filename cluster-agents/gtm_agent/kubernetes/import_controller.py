@@ -19,8 +19,8 @@ from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.errors import WireError
 from gtm.model.ids import ServiceKey
 from gtm.model.multicluster_service import ExportConflict, ImportedService
-from gtm.retry import Backoff
-from gtm.waiting import wait_for_event
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import wait_for_event
 from gtm.xds.assignment.receiver import includes_imports, read_import
 from gtm.xds.resource import IMPORT, Resource, XdsSnapshot
 from gtm_agent.kubernetes.service_import import (

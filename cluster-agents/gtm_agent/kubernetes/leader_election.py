@@ -27,8 +27,8 @@ from gtm.kubernetes.client import (
 from gtm.kubernetes.objects import KubernetesObject
 from gtm.model.ids import ServiceKey
 from gtm.monitor.witness.heartbeat_lease import TakenOver
-from gtm.retry import Backoff
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait
 
 _log = structlog.get_logger()
 

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import aiohttp
 
-from gtm.files.changes import Stamp, file_stamp
-from gtm.files.web_pki import web_pki_context
 from gtm.model.document.health_check import require_header_value
 from gtm.monitor.checks.secret_files import read_secret
+from gtm.runtime.files.changes import Stamp, file_stamp
+from gtm.runtime.files.web_pki import web_pki_context
 from gtm_agent.probes.prometheus_result import ProbeInconclusive
 from gtm_agent.settings import PrometheusSettings
 

@@ -14,7 +14,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable
 from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.store.protocol import Delete, Listing, Put, Store, count_fitting
 
 _log = structlog.get_logger()

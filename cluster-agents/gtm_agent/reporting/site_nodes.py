@@ -11,7 +11,6 @@ import aiohttp
 import msgspec
 import structlog
 
-from gtm.files.atomic import replacing
 from gtm.identity.mtls.ssl_context import client_ssl_context
 from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.identity.spiffe_id import DNS, MANAGER, allow_kinds
@@ -20,7 +19,8 @@ from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.world import World
 from gtm.monitor.checks.resolver import Resolver
 from gtm.monitor.witness.site_reports import REPORT_INTERVAL_S, SITE_REPORT_PATH, SentReport, is_site_record
-from gtm.waiting import until_tick_s
+from gtm.runtime.files.atomic import replacing
+from gtm.runtime.waiting import until_tick_s
 from gtm_agent.settings import AgentSettings
 
 _log = structlog.get_logger()

@@ -7,8 +7,8 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from gtm.files.atomic import replace_file
 from gtm.model.interception import ExportedKubernetesService
+from gtm.runtime.files.atomic import replace_file
 from gtm.xds.resource import SIDECAR, Resource
 from gtm.xds.sidecar.export_gaps import ServicesWithResources, has_policies
 

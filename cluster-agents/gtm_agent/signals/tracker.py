@@ -9,7 +9,7 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.ids import ServiceKey
-from gtm.waiting import wait_for_event
+from gtm.runtime.waiting import wait_for_event
 from gtm.xds.gateway.attempt_stats import can_count_responses
 from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad
 from gtm_agent.gateways.replica_set import GatewayReplicas

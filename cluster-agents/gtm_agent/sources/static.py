@@ -10,8 +10,8 @@ from pathlib import Path
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from gtm.files.watcher import POLL_S, FileWatcher
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.watcher import POLL_S, FileWatcher
 from gtm.settings.load import load_settings
 from gtm_agent.services import DiscoveredServices
 from gtm_agent.settings import StaticServices

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import structlog
 
-from gtm.files.atomic import replace_file
+from gtm.runtime.files.atomic import replace_file
 from gtm.xds.resources.http_filters.wasm import PluginSettings
 
 _log = structlog.get_logger()

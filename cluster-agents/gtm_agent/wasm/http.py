@@ -12,9 +12,9 @@ from pathlib import Path
 import aiohttp
 from yarl import URL
 
-from gtm.files.web_pki import web_pki_context
 from gtm.model.errors import GtmError
 from gtm.monitor.checks.http_client import AllowListClient, HostForbidden, HostNotFound, describe_client_error
+from gtm.runtime.files.web_pki import web_pki_context
 
 _MAX_REDIRECTS = 5
 _REDIRECTS = frozenset({301, 302, 303, 307, 308})

@@ -12,8 +12,8 @@ from pathlib import Path
 
 import structlog
 
-from gtm.retry import Backoff
-from gtm.supervision import log_and_suppress
+from gtm.runtime.retry import Backoff
+from gtm.runtime.supervision import log_and_suppress
 from gtm.xds.patches.wasm_placeholders import plugins_in, with_extension_configs
 from gtm.xds.phased_updates.route_tables import parse_route_config
 from gtm.xds.resource import ROUTE, Resource, XdsSnapshot

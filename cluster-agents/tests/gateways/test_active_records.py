@@ -12,13 +12,13 @@ from gtm.model.ids import ServiceKey
 from gtm.model.lineage import Lineage, Takeover
 from gtm.model.single_active import ActiveCluster, ActiveRecord
 from gtm.model.world import World
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.fold import restore_world
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Delete, Entry, Listing, Put
-from gtm.waiting import cancel_and_wait
 from gtm_agent.gateways.active_records import ActiveRecords
 from tests.support.fleet_records import cluster_document
 

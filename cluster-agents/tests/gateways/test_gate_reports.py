@@ -9,12 +9,12 @@ from msgspec.structs import replace
 from gtm.model.ids import ServiceKey
 from gtm.model.lineage import Lineage, Takeover
 from gtm.model.single_active import ActiveCluster, ActiveRecord
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 from gtm.xds.gates.control import GateCounters
 from gtm.xds.gates.gate import Gate
 from gtm.xds.gateway.localize import LocalEndpoint, add_local_endpoints

@@ -9,11 +9,11 @@ from gtm.health.link_checks import LinkFailure
 from gtm.model.report import ClusterProfile
 from gtm.model.vote import WitnessHeartbeat
 from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
 from gtm.store.ranges import read_entry
-from gtm.waiting import cancel_and_wait
 from gtm.xds.link_checks import parse_poll
 from gtm_agent.gateways import _link_checks
 from tests.support.gateway_world import Fleet, gateway

@@ -11,11 +11,11 @@ from prometheus_client import CollectorRegistry
 from gtm.model.ids import ServiceKey
 from gtm.model.report import ClusterProfile
 from gtm.monitor.checks.settings import CheckSettings
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 from gtm_agent.health.observer import HealthObserver
 from gtm_agent.health.secret_owners import SecretOwners
 from gtm_agent.probes.prometheus import AgentPrometheusClient

@@ -4,10 +4,10 @@
 import asyncio
 
 from gtm.model.document import GlobalService
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Delete, Put
-from gtm.waiting import cancel_and_wait
 from gtm_agent.signals.thresholds import follow_thresholds
 from tests.support.waiting import until
 

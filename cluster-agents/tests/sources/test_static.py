@@ -9,12 +9,12 @@ import pytest
 import structlog
 from prometheus_client import CollectorRegistry
 
-from gtm.files.watcher import REMOVAL_DELAY_S
 from gtm.health.hysteresis import RiseFallThresholds
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.files.watcher import REMOVAL_DELAY_S
+from gtm.runtime.waiting import cancel_and_wait
 from gtm_agent.services import DiscoveredServices, ProbeKind, ProbeSpec
 from gtm_agent.sources.static import StaticSource, read_services
 from gtm_agent.sources.static_document import assign_generations

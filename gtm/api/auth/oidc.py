@@ -17,9 +17,9 @@ import structlog
 from gtm.api.http.responses import Forbidden, Unauthenticated, UpstreamError
 from gtm.api.roles import AuthMethod, Caller
 from gtm.api.settings import OidcSettings, caller_with_grants
-from gtm.files.web_pki import web_pki_context
 from gtm.model.errors import ConfigError
-from gtm.retry import parse_retry_after
+from gtm.runtime.files.web_pki import web_pki_context
+from gtm.runtime.retry import parse_retry_after
 
 _log = structlog.get_logger()
 

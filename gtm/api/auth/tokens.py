@@ -15,8 +15,8 @@ import structlog
 
 from gtm.api.roles import AuthMethod, Caller, Role
 from gtm.api.settings import AccessFile, caller_with_grants
-from gtm.files.changes import WatchedFiles
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.changes import WatchedFiles
 from gtm.settings.load import load_settings
 
 _log = structlog.get_logger()

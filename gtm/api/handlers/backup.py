@@ -33,9 +33,9 @@ from gtm.model.persistent_map import Map
 from gtm.model.revocations import Revocations
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
-from gtm.retry import Backoff
 from gtm.routing.guards.overrides import check_override
 from gtm.routing.guards.wait_period import check_wait, override_restore_records
+from gtm.runtime.retry import Backoff
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Put, Store
 

@@ -49,10 +49,10 @@ from gtm.routing.guards.overrides import check_switch
 from gtm.routing.inputs.service import drainable_addresses, service_inputs_of
 from gtm.routing.simulation.impact import Outlook, forecast, forecast_for_services
 from gtm.routing.simulation.scenarios import with_override_changes
+from gtm.runtime.supervision import log_and_suppress
 from gtm.store import keys
 from gtm.store.bulk.staging import FractionDoneCallback, no_progress
 from gtm.store.bulk.stored_format import BATCH_OPERATIONS
-from gtm.supervision import log_and_suppress
 
 DEFAULT_STEP = 0.1
 

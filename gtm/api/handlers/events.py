@@ -18,7 +18,7 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.views.decision_buffer import DecisionBuffer, Entry
 from gtm.control.views.decision_log import Kind
 from gtm.model.errors import ConfigError
-from gtm.waiting import wait_for_event
+from gtm.runtime.waiting import wait_for_event
 
 KEEPALIVE_S = 5.0
 MAX_STREAM_S = 900.0

@@ -16,7 +16,6 @@ from typing import Protocol, runtime_checkable
 
 from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
-from gtm.arrays import np
 from gtm.control.demand.history_file import SEEDED, TOTAL, HistoryFile, ServiceAndSource
 from gtm.control.demand.seeds import copy_seeds, remove_expired_seeds
 from gtm.control.errors import NotFound
@@ -31,7 +30,8 @@ from gtm.model.ids import ClusterName, ServiceName
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.routing.inputs.demand import demand_of, offered_load
-from gtm.waiting import until_tick_s, wait_for_event
+from gtm.runtime.arrays import np
+from gtm.runtime.waiting import until_tick_s, wait_for_event
 
 ALERT_AHEAD_S = 6 * 3600
 GROWTH_AHEAD_S = 1800

@@ -12,9 +12,9 @@ from pathlib import Path
 
 import structlog
 
-from gtm.arrays import np
 from gtm.forecast.series import DemandSeries, merge
 from gtm.forecast.steps import DAY, HISTORY_DAYS
+from gtm.runtime.arrays import np
 
 ServiceAndSource = tuple[str, str]
 """A service and a source."""

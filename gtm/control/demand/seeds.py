@@ -8,13 +8,13 @@ from typing import Annotated
 import msgspec
 import structlog
 
-from gtm.arrays import np
 from gtm.control.demand.history_file import HistoryFile
 from gtm.forecast.series import DemandSeries
 from gtm.forecast.steps import HISTORY_STEPS, step_at
 from gtm.model.errors import StaleWrite
 from gtm.model.ids import RequestsPerSecond, UnixTime
 from gtm.model.report import MAX_REQUEST_RATE
+from gtm.runtime.arrays import np
 from gtm.store import keys
 from gtm.store.protocol import Compare, Delete, Store
 

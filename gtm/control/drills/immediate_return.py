@@ -19,7 +19,6 @@ from gtm.model.document import DrillPlanSpec
 from gtm.model.errors import StaleWrite
 from gtm.model.ids import ServiceKey
 from gtm.model.world import World
-from gtm.retry import Backoff
 from gtm.routing.immediate_return import (
     PathsByService,
     ledgers_after_return,
@@ -27,6 +26,7 @@ from gtm.routing.immediate_return import (
     without_overrides_of,
 )
 from gtm.routing.shares.failover_groups import group_of
+from gtm.runtime.retry import Backoff
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Put
 

@@ -33,7 +33,7 @@ from gtm.model.persistent_map import Map
 from gtm.model.plan import Route
 from gtm.model.route_key import RouteKey
 from gtm.model.world import World
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 
 _log = structlog.get_logger()
 

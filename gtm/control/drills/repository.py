@@ -49,7 +49,7 @@ from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault, WithdrawFault
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite
 from gtm.model.override import DRILL_PREFIX, Override
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Delete, Entry, Put, WriteOperation
 

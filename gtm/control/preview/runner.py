@@ -14,7 +14,7 @@ from gtm.model.document import Document
 from gtm.model.ids import DocumentKey
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.supervision import log_and_suppress
+from gtm.runtime.supervision import log_and_suppress
 
 TIME_LIMIT_S = 10.0
 _UNCHECKED = "so the change may break more than is shown; run `gtm analyze --live`"

@@ -35,8 +35,8 @@ from gtm.model.incident import Activity, Incident
 from gtm.model.plan import Liveness, RoutingPlan
 from gtm.model.world import World
 from gtm.policy.finding import Finding
+from gtm.runtime.waiting import until_tick_s
 from gtm.store.etcd.space import Database
-from gtm.waiting import until_tick_s
 
 UPDATE_EVERY_S = 2.0
 LARGE_FLEET = 20_000

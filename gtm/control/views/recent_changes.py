@@ -10,8 +10,8 @@ from gtm.control.writes import audit_log, audit_store
 from gtm.control.writes.change_records import MAX_AGE_S, with_record, within_limits
 from gtm.model.errors import StoreUnavailable
 from gtm.model.recent_changes import ChangeRecord, RecentChange, decode_change_record
+from gtm.runtime.waiting import until_tick_s
 from gtm.store.ranges import read_range
-from gtm.waiting import until_tick_s
 
 _RECORDS_PER_READ = 32
 _MAX_RECORDS_PER_REFRESH = 2048

@@ -10,7 +10,7 @@ import structlog
 
 from gtm.control.manager_protocol import Manager
 from gtm.model.world import World
-from gtm.waiting import cancel_and_wait, until_tick_s
+from gtm.runtime.waiting import cancel_and_wait, until_tick_s
 
 _log = structlog.get_logger()
 PAUSE_FACTOR = 10

@@ -16,12 +16,12 @@ from gtm.control.writes import audit_log
 from gtm.model.errors import ConfigError, RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey
 from gtm.model.world import World
+from gtm.runtime.waiting import cancel_and_wait, until_tick_s
 from gtm.store import keys
 from gtm.store.bulk import staging
 from gtm.store.bulk.staging import FractionDoneCallback, StagedChange
 from gtm.store.bulk.stored_format import StoreKeyWrite, UndoEntry
 from gtm.store.protocol import Store
-from gtm.waiting import cancel_and_wait, until_tick_s
 
 RECOVER_EVERY_S = 5.0
 _VISIBLE_WITHIN_S = 20.0

@@ -19,8 +19,8 @@ from gtm.model.hosts.ownership import SYNC_SOURCE
 from gtm.model.ids import DnsName, DocumentKey, PlanTime, ServiceName
 from gtm.model.recent_changes import ChangeRecord, ChangeSource, RecentChange, UndoState
 from gtm.model.world import World
+from gtm.runtime.supervision import log_and_suppress
 from gtm.store.codec import decode_or_none, parse_store_key
-from gtm.supervision import log_and_suppress
 
 MAX_CHANGES = 256
 MAX_AGE_S = 3600.0

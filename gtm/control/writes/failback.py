@@ -18,12 +18,12 @@ from gtm.model.forwarded_changes import PeerOutcome
 from gtm.model.ids import ClusterName, ServiceKey, ServiceName
 from gtm.model.override import Action, Override
 from gtm.model.world import World
-from gtm.retry import Backoff
 from gtm.routing.failback import Failback, plan_failback
 from gtm.routing.guards.wait_period import check_wait
 from gtm.routing.inputs.service import all_service_inputs
 from gtm.routing.shares.failover_groups import group_of, with_group_members
 from gtm.routing.single_active.commands import move_command
+from gtm.runtime.retry import Backoff
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Put
 

@@ -7,7 +7,7 @@ from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.ids import ServiceKey
 from gtm.model.readiness import ReadinessRecord, RefreshedChecks
 from gtm.recovery.plans.readiness.schedule import awaited_checks, refreshed
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Put, Store
 

@@ -32,9 +32,9 @@ from gtm.model.sync_record import deleted_copy
 from gtm.model.world import World
 from gtm.policy.finding import Severity
 from gtm.policy.multicluster.implicit_services import is_implied
-from gtm.retry import Backoff
 from gtm.routing.guards.overrides import check_switch
 from gtm.routing.guards.wait_period import override_end_records
+from gtm.runtime.retry import Backoff
 from gtm.store import codec, keys
 from gtm.store.bulk.staging import FractionDoneCallback, StagedChange, finish, no_progress
 from gtm.store.bulk.stored_format import PENDING

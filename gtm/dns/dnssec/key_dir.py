@@ -10,10 +10,10 @@ from pathlib import Path
 
 from gtm.dns.dnssec.keyfile import ZoneKeyPair, private_file_text, public_file_text, read_pair
 from gtm.dns.dnssec.loaded_keys import LoadedKeys
-from gtm.files.atomic import replace_files
-from gtm.files.changes import file_change_stamp
 from gtm.identity.key_files import has_service_group, require_private
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.atomic import replace_files
+from gtm.runtime.files.changes import file_change_stamp
 
 PRIVATE, PUBLIC = ".private", ".key"
 

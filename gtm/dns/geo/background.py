@@ -23,15 +23,15 @@ from gtm import __version__
 from gtm.dns.geo.client_map import Geography, compile_client_map
 from gtm.dns.geo.location_table import EXIT_BAD_FILE, LocationRules, ReadRequest, decode_location_table
 from gtm.dns.geo.maxmind import GeographyCache
-from gtm.files.atomic import replacing, write_file
-from gtm.files.changes import file_stamp, has_active_writer
 from gtm.model.document import ClientMapSpec
 from gtm.model.errors import ConfigError
 from gtm.model.geography.areas import AREAS
 from gtm.model.geography.countries import COUNTRIES_BY_AREA
 from gtm.model.process_alert import AlertKind, ProcessAlert
-from gtm.retry import Backoff
-from gtm.waiting import cancel_and_wait, until_tick_s, wait_for_event
+from gtm.runtime.files.atomic import replacing, write_file
+from gtm.runtime.files.changes import file_stamp, has_active_writer
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait, until_tick_s, wait_for_event
 
 SAVED_TABLE = "geoip.bin"
 _POLL_INTERVAL_S = 1.0

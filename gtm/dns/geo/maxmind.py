@@ -18,9 +18,9 @@ import maxminddb
 from gtm.dns.geo.client_map import NO_LOCALITY, Geography, PlaceLocalityIndex, places_of
 from gtm.dns.geo.ranges import IPAddress, unmapped
 from gtm.dns.geo.record_layouts import PLACE_KEYS, GeoIpCodes, place_from_mmdb_record
-from gtm.files.changes import file_change_stamp
 from gtm.model.errors import ConfigError
 from gtm.model.geography.sub_areas import SubArea, SubAreaFinder
+from gtm.runtime.files.changes import file_change_stamp
 
 if TYPE_CHECKING:
     from gtm.model.document import ClientMapSpec

@@ -18,8 +18,8 @@ from typing import BinaryIO
 from gtm.dns.answer_table.table import AnswerTable, AnswerTableError
 from gtm.dns.protocol.cookies import SECRET_SIZE, CookieSecrets, parse_secrets
 from gtm.dns.protocol.tsig import TsigKey, keys_by_name, parse_tsig_keys
-from gtm.files.atomic import replacing, sync_to_disk, write_file
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.atomic import replacing, sync_to_disk, write_file
 
 TABLE_FILE = "table.bin"
 COOKIE_FILE = "cookie.key"

@@ -19,8 +19,8 @@ from gtm.dns.publish.external_dns import (
 )
 from gtm.dns.publish.object_changes import LOST_LEADERSHIP, propose_changes
 from gtm.dns.publish.report import Proposal, PublishFault
-from gtm.files.atomic import replacing, write_file
 from gtm.model.document import DnsEndpointPart, DnsPublicationSpec
+from gtm.runtime.files.atomic import replacing, write_file
 
 
 class DirectoryPublication:

@@ -17,7 +17,7 @@ from gtm.dns.publish.diff import NameChange
 from gtm.dns.publish.report import PublishFault
 from gtm.dns.publish.txt_registry import ZoneContents
 from gtm.model.errors import ConfigError
-from gtm.retry import parse_retry_after
+from gtm.runtime.retry import parse_retry_after
 
 _T = TypeVar("_T")
 

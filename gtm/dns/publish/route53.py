@@ -29,8 +29,8 @@ from gtm.dns.publish.route53_records import (
     to_route53_name,
 )
 from gtm.dns.publish.txt_registry import ZoneContents
-from gtm.files.changes import file_change_stamp
 from gtm.model.document import DnsPublicationSpec, Route53Part
+from gtm.runtime.files.changes import file_change_stamp
 
 _RecordSets = dict[tuple[bytes, int], list[Route53RecordSet]]
 

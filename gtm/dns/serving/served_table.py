@@ -24,8 +24,8 @@ from gtm.dns.ipc.state_dir import (
 from gtm.dns.native.loop import CompiledLoop
 from gtm.dns.transfer.journal import ZoneJournals
 from gtm.dns.transfer.xfr import transfer
-from gtm.files.changes import WatchedFiles
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.changes import WatchedFiles
 
 
 class ServedTable:

@@ -16,8 +16,8 @@ from gtm.dns.protocol.name import name_to_text
 from gtm.dns.tools.client import DnsReply, QueryFailed, query
 from gtm.model.errors import ConfigError
 from gtm.model.ids import MonotonicTime
-from gtm.retry import Backoff
-from gtm.waiting import wait_for_event
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import wait_for_event
 
 MIN_REFRESH_S, MAX_REFRESH_S, RETRY_S = 1.0, 3600.0, 10.0
 _MAX_ADDRESSES = 64

@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from gtm.dns.ipc.messages import COMPILED, WorkerStatus
 from gtm.dns.protocol.message import Rcode
 from gtm.dns.rdata.parser import type_name
-from gtm.telemetry.streams import count_lines_dropped_by_child
+from gtm.runtime.telemetry.streams import count_lines_dropped_by_child
 
 
 class WorkerCounters:

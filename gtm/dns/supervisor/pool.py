@@ -39,8 +39,8 @@ from gtm.dns.supervisor.worker_process import WorkerSlot, WorkerUnresponsive
 from gtm.dns.transfer.notify import Notifier
 from gtm.dns.transport.tls import ReloadingCertificate
 from gtm.model.errors import ConfigError
-from gtm.retry import Backoff
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait
 
 MAX_STATE_AGE_S = 86400.0
 _PUBLISH_TIMEOUT_S = 10.0

@@ -27,7 +27,7 @@ from gtm.dns.zone import Zone, ZoneError, parse_zone
 from gtm.dns.zone_files import make_include_reader, zone_file_text
 from gtm.model.document import TransferPart
 from gtm.model.errors import ConfigError
-from gtm.waiting import cancel_and_wait, wait_for_event
+from gtm.runtime.waiting import cancel_and_wait, wait_for_event
 
 __all__ = ["WorkerPool", "load_zones", "serve_zones"]
 

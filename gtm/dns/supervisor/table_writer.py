@@ -15,7 +15,7 @@ import structlog
 
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.ipc.state_dir import confirm_table, flush_table, save_table
-from gtm.waiting import wait_for_event
+from gtm.runtime.waiting import wait_for_event
 
 WRITE_TIMEOUT_S = 1.0
 

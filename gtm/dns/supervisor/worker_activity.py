@@ -10,7 +10,7 @@ import os
 import socket
 from contextlib import suppress
 
-from gtm.waiting import set_when_readable, wait_for_event
+from gtm.runtime.waiting import set_when_readable, wait_for_event
 
 
 class WorkerActivity:

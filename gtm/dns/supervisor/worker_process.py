@@ -17,8 +17,8 @@ import structlog
 from gtm.dns.ipc.messages import PROTOCOL, WorkerCommand, WorkerStatus
 from gtm.dns.ipc.state_dir import connect_control, pid_path
 from gtm.dns.supervisor.worker_activity import WorkerActivity
-from gtm.retry import Backoff
-from gtm.waiting import until_tick_s
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import until_tick_s
 
 LIVENESS_INTERVAL_S = 0.15
 IDLE_LIVENESS_INTERVAL_S = 2.0

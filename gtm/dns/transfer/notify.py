@@ -20,8 +20,8 @@ from gtm.dns.protocol.name import name_to_text
 from gtm.dns.protocol.tsig import TsigKeys, TsigSigner
 from gtm.dns.transfer.journal import ZoneJournals
 from gtm.model.syntax.ip_prefix import is_address
-from gtm.retry import Backoff
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait
 
 _NOTIFY = 4 << 11
 _ATTEMPTS = 6

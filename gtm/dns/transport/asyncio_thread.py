@@ -28,7 +28,7 @@ from gtm.dns.transport.https import HttpsConnection
 from gtm.dns.transport.quic import IDLE_S, MAX_STREAM_BYTES, quic_server
 from gtm.dns.transport.tcp import ConnectionLimiter
 from gtm.dns.transport.tls import pad_response
-from gtm.files.changes import WatchedFiles
+from gtm.runtime.files.changes import WatchedFiles
 
 _HANDSHAKE_TIMEOUT_S = 10.0
 

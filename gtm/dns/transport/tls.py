@@ -11,8 +11,8 @@ from pathlib import Path
 
 from gtm.dns.protocol.edns import PADDING, has_option, option_to_wire
 from gtm.dns.protocol.message import HEADER, RRType, question_from_wire, records_from_wire
-from gtm.files.changes import WatchedFiles
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.changes import WatchedFiles
 
 _PADDING_BLOCK_BYTES = 468
 """Responses are padded to a multiple of this many bytes (RFC 8467 section 4.1)."""

@@ -14,8 +14,8 @@ from gtm.drill.report.result import Outcome
 from gtm.model.document.drill_recovery import RecoveryFault
 from gtm.model.errors import GtmError
 from gtm.model.recovery_run import RecoveryRun, RecoveryState
-from gtm.retry import Backoff
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait
 
 _POLL_S = 0.5
 _MAX_SILENCE_S = 120.0

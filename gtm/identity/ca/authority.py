@@ -17,7 +17,6 @@ from cryptography.hazmat.primitives import hashes
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding
 
-from gtm.files.owned_directory import open_directory
 from gtm.identity.ca import root_rotation
 from gtm.identity.ca.certificates import (
     BACKDATE_S,
@@ -36,6 +35,7 @@ from gtm.identity.svid import check_leaf
 from gtm.identity.trust_bundle import DEFAULT_REFRESH_HINT_S, Bundle, render_bundle
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.expiry import format_date
+from gtm.runtime.files.owned_directory import open_directory
 
 ROOT_LIFETIME_S = 10 * 365 * 86400
 INTERMEDIATE_LIFETIME_S = 365 * 86400

@@ -13,14 +13,14 @@ import msgspec
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, load_pem_private_key
 
-from gtm.files.changes import file_change_stamp
-from gtm.files.owned_directory import open_directory
 from gtm.identity.ca.certificates import CertificateKeyPair
 from gtm.identity.ca.root_rotation import AuthorityMetadata
 from gtm.identity.key_files import lock_directory, require_private
 from gtm.identity.svid import load_pem_chain
 from gtm.identity.trust_bundle import Bundle, bundle_from_pem
 from gtm.model.errors import ConfigError, WireError
+from gtm.runtime.files.changes import file_change_stamp
+from gtm.runtime.files.owned_directory import open_directory
 
 LIST_DIRECTORY = "renew"
 """Holds the certificates that a signer may renew."""

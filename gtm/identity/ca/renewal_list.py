@@ -10,13 +10,13 @@ import structlog
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from gtm.files.encoding import decode_lines
-from gtm.files.owned_directory import open_directory
 from gtm.identity.ca.key_store import LIST_DIRECTORY
 from gtm.identity.ca.operations import CLUSTER_AGENT, KINDS
 from gtm.identity.spiffe_id import AGENT, BUNDLE, DNS, ETCD, GATEWAY, MANAGER
 from gtm.identity.svid import check_leaf, load_pem_chain
 from gtm.model.errors import ConfigError, WireError
+from gtm.runtime.files.encoding import decode_lines
+from gtm.runtime.files.owned_directory import open_directory
 
 log = structlog.get_logger()
 

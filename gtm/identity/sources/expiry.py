@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from gtm.identity.svid import certificate_trust_domains, chains_to_anchor, load_certificate, load_pem_chain
 from gtm.model.errors import ConfigError, StoreUnavailable, WireError
 from gtm.model.expiry import CertificateDates, CertificateUse
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 
 _HANDSHAKE_TIMEOUT_S = 5.0
 _CLOSE_TIMEOUT_S = 1.0

@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry, Gauge
 from gtm.identity.sources.expiry import chain_dates
 from gtm.identity.sources.svid_files import Identity, IdentityFiles
 from gtm.model.errors import ConfigError
-from gtm.waiting import until_tick_s
+from gtm.runtime.waiting import until_tick_s
 
 log = structlog.get_logger()
 

@@ -16,7 +16,7 @@ from gtm.identity.ca.authority import Authority
 from gtm.identity.ca.operations import IdentityRequest, issue_request
 from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.errors import ConfigError
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 
 log = structlog.get_logger()
 

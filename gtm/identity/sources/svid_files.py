@@ -16,7 +16,6 @@ from time import monotonic
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
 
-from gtm.files.changes import file_change_stamp
 from gtm.identity.key_files import require_private, resolve_data_directory
 from gtm.identity.spiffe_id import OPERATOR, PERSON, SpiffeId
 from gtm.identity.svid import (
@@ -30,6 +29,7 @@ from gtm.identity.svid import (
 from gtm.identity.trust_bundle import Bundle, bundle_from_pem
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.expiry import RENEW_ADVICE
+from gtm.runtime.files.changes import file_change_stamp
 
 READ_ATTEMPTS = 5
 RETRY_INTERVAL_S = 1.0

@@ -27,8 +27,8 @@ from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.identity.spiffe_id import SpiffeId
 from gtm.identity.svid import load_certificate
 from gtm.model.errors import ConfigError, WireError
-from gtm.retry import Backoff
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait
 
 log = structlog.get_logger()
 

@@ -10,7 +10,7 @@ import signal
 import sys
 from pathlib import Path
 
-from gtm.files.atomic import sync_to_disk
+from gtm.runtime.files.atomic import sync_to_disk
 
 _MARKER = "proxy"
 _EXPLANATION = "gtm has stopped this member. To start it, finish `gtm takeover` or `gtm rejoin`.\n"

@@ -12,12 +12,12 @@ from importlib.resources import files
 from pathlib import Path
 from typing import Self
 
-from gtm.files.atomic import sync_to_disk
 from gtm.installer.cluster import MANAGED_BY_LABEL, Manifest
 from gtm.installer.etcd.marker import unmarked_dir
 from gtm.installer.etcd_members import PEER_PORT
 from gtm.installer.releases import MANAGER
 from gtm.installer.values import ETCD_CLIENT_PORT
+from gtm.runtime.files.atomic import sync_to_disk
 
 STATEFUL_SET = f"{MANAGER.name}-etcd"
 MEMBER_POD = f"{STATEFUL_SET}-0"

@@ -12,7 +12,6 @@ from tempfile import TemporaryDirectory
 
 import yaml
 
-from gtm.files.atomic import write_file
 from gtm.installer.access import server_version
 from gtm.installer.addresses import host_port
 from gtm.installer.cluster import ClusterClient, InstallError, Progress, cluster_clients
@@ -27,6 +26,7 @@ from gtm.installer.saved_fleet import saved_fleet_path
 from gtm.installer.state import RecordedMachine, list_stateful_sets
 from gtm.installer.values import ETCD_CLIENT_PORT, ROOT_SECRET_NAME
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.atomic import write_file
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.takeover.host import RecoverySite, SiteMember
 from gtm.takeover.local_member import DirectMember

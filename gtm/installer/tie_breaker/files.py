@@ -9,8 +9,7 @@ from pathlib import Path
 
 import yaml
 
-from gtm import __version__, bundled
-from gtm.files.atomic import replace_file
+from gtm import __version__
 from gtm.identity.spiffe_id import DNS, ETCD, ETCD_MEMBER_NAME
 from gtm.installer.addresses import host_port
 from gtm.installer.cluster import InstallError
@@ -23,6 +22,8 @@ from gtm.model.syntax.ip_prefix import is_address
 from gtm.renewal.ca_secret import CaSecret
 from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, IdentitySecret
 from gtm.renewal.tie_breaker_request import IDENTITY_DIRS, witness_name
+from gtm.runtime import bundled
+from gtm.runtime.files.atomic import replace_file
 from gtm.takeover.local_member import read_environment_file
 
 STOP_COMMAND = "sudo systemctl disable --now gtm-etcd gtm-witness gtm-renewal.timer"

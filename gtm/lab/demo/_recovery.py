@@ -19,7 +19,7 @@ from gtm.lab.demo.runner import DemoRunner
 from gtm.lab.load import LoggedRequest
 from gtm.model.recovery_run import RecoveryRun
 from gtm.recovery.plans.run.messages import describe_loss
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 
 _WRITE_INTERVAL_S = 0.05
 _ROWS_TO_AWAIT = 50

@@ -8,7 +8,6 @@ from functools import partial
 
 import yaml
 
-from gtm.files.atomic import replacing
 from gtm.lab.demo import _database
 from gtm.lab.hooks import install_hook
 from gtm.lab.lab import Lab
@@ -16,7 +15,8 @@ from gtm.lab.process import ProcessSpec
 from gtm.lab.setup.config_files import FreePorts
 from gtm.model.document_base import API_VERSION
 from gtm.model.errors import ConfigError, GuardRefused
-from gtm.retry import Backoff
+from gtm.runtime.files.atomic import replacing
+from gtm.runtime.retry import Backoff
 
 _PROGRAM = (sys.executable, "-I", "-S", _database.__file__)
 _START_WITHIN_S = 60.0

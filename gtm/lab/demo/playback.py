@@ -7,7 +7,7 @@ from gtm.lab.demo.results import StepResult
 from gtm.lab.demo.runner import POLL_S, STALL_S, DemoRunner, StepFailed
 from gtm.lab.demo.steps import DemoStep
 from gtm.model.errors import GtmError
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 
 
 async def run_step(runner: DemoRunner, step: DemoStep) -> StepResult:

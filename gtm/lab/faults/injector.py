@@ -49,7 +49,7 @@ from gtm.model.document.drill_plan import (
 )
 from gtm.model.errors import GtmError, GuardRefused
 from gtm.model.ids import GatewayName, Sentence
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 
 _log = structlog.get_logger()
 _RESPONSE_TIMEOUT_S = 30.0

@@ -13,7 +13,6 @@ import msgspec
 import yaml
 
 from gtm.api.auth.tokens import new_token
-from gtm.files.atomic import replacing
 from gtm.identity.ca.authority import Authority, write_identity
 from gtm.identity.spiffe_id import AGENT, DNS, ETCD, ETCD_MEMBER_NAME, GATEWAY, MANAGER, OPERATOR, SpiffeId
 from gtm.lab.load import FIRST_ATTEMPT_TIMEOUT_S, EgressCaller, ExternalClient, LoadConfig
@@ -32,6 +31,7 @@ from gtm.lab.topology import (
 )
 from gtm.model.locality import Locality
 from gtm.model.syntax.quantity import render_duration
+from gtm.runtime.files.atomic import replacing
 from gtm.xds.gateway.bootstrap import render_bootstrap, render_file_secrets
 
 IDENTITY_TTL_S = 7 * 86400.0

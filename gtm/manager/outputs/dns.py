@@ -38,9 +38,9 @@ from gtm.model.geography.areas import area_of_locality
 from gtm.model.plan import RoutingPlan
 from gtm.model.vote import DroppedDnsAddresses
 from gtm.model.world import World
-from gtm.retry import Backoff
-from gtm.supervision import Task, TaskSupervisor, log_and_suppress
-from gtm.waiting import wait_for_event
+from gtm.runtime.retry import Backoff
+from gtm.runtime.supervision import Task, TaskSupervisor, log_and_suppress
+from gtm.runtime.waiting import wait_for_event
 
 RETRY_FIRST_S, RETRY_LAST_S = 0.5, 30.0
 REFRESH_INTERVAL_S = 60.0

@@ -38,8 +38,8 @@ from gtm.model.plan import RoutingPlan
 from gtm.model.vote import DroppedDnsAddresses
 from gtm.model.world import World
 from gtm.policy.analysis.dns import conflicting_publications
+from gtm.runtime.waiting import wait_for_event
 from gtm.store.leader_election import Election
-from gtm.waiting import wait_for_event
 
 ROLE = "dns-publication"
 FIRST_CHECKS_TIMEOUT_S = 30.0

@@ -16,7 +16,6 @@ import msgspec
 import structlog
 from prometheus_client import CollectorRegistry, Gauge
 
-from gtm.files.atomic import replacing
 from gtm.health.overlay import NO_OVERLAY, Overlay, SiteReport
 from gtm.health.target_quorum import target_voters
 from gtm.manager.outputs.overlay_sources import OverlaySources
@@ -37,7 +36,8 @@ from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.settings import WitnessTiming
 from gtm.routing.answered_addresses import gateway_addresses
 from gtm.routing.local_plan import OverlaidFleet, ServiceLocalCheckResults, overlay_fleet, plan_with_overlay
-from gtm.waiting import until_tick_s, wait_for_event
+from gtm.runtime.files.atomic import replacing
+from gtm.runtime.waiting import until_tick_s, wait_for_event
 
 _log = structlog.get_logger()
 

@@ -16,9 +16,9 @@ from gtm.manager.outputs.publication_source import PublicationSource, PublisherR
 from gtm.manager.outputs.publication_view import publication_view
 from gtm.manager.planning.cycle import Cycle
 from gtm.model.document import DnsPublication
-from gtm.retry import Backoff
-from gtm.supervision import log_and_suppress
-from gtm.waiting import wait_for_event
+from gtm.runtime.retry import Backoff
+from gtm.runtime.supervision import log_and_suppress
+from gtm.runtime.waiting import wait_for_event
 
 DEBOUNCE_S = 0.1
 RETRY_FIRST_S, RETRY_LAST_S = 0.5, 60.0

@@ -23,8 +23,8 @@ from gtm.manager.runtime.offload import Offloader
 from gtm.model.document import ClientMapSpec
 from gtm.model.errors import ConfigError
 from gtm.model.ids import Position
-from gtm.supervision import log_and_suppress
-from gtm.waiting import wait_for_event
+from gtm.runtime.supervision import log_and_suppress
+from gtm.runtime.waiting import wait_for_event
 from gtm.xds.resource import ASSIGNMENT
 from gtm.xds.resources.names import MARKER
 from gtm.xds.resources.route.client_locality import ClientAddressRanges, prepare_client_ranges

@@ -7,7 +7,7 @@ No agent is rejected: if no other manager has newer state, agents reconnect here
 import asyncio
 from collections.abc import Callable
 
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 
 POLL_INTERVAL_S = 1.0
 FIRST_DISCONNECT_DELAY_S = 4.0

@@ -16,10 +16,10 @@ from prometheus_client import CollectorRegistry, Counter
 from gtm.health.liveness import ClockAdvance
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ledger import LedgerWrite
+from gtm.runtime.supervision import log_and_suppress
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Delete, Put, Store
-from gtm.supervision import log_and_suppress
-from gtm.waiting import cancel_and_wait
 
 _log = structlog.get_logger()
 

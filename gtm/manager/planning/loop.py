@@ -33,14 +33,14 @@ from gtm.manager.planning.schedule import (
 from gtm.manager.runtime.offload import Offloader
 from gtm.model.ledger import LedgerWrite
 from gtm.model.world import World
-from gtm.retry import Backoff
 from gtm.routing.ledger_updates import is_outdated
+from gtm.runtime.retry import Backoff
+from gtm.runtime.supervision import log_and_suppress
+from gtm.runtime.waiting import until_tick_s, wait_for_event
 from gtm.store import keys
 from gtm.store.codec import StoreKeyKind, parse_store_key
 from gtm.store.follower import Follower
 from gtm.store.protocol import Store
-from gtm.supervision import log_and_suppress
-from gtm.waiting import until_tick_s, wait_for_event
 
 _log = structlog.get_logger()
 TICK_S = 0.25

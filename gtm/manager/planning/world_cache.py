@@ -15,13 +15,13 @@ from pathlib import Path
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from gtm.files.atomic import replacing, sync_to_disk, write_file
 from gtm.model.errors import ConfigError, RecordError
 from gtm.model.world import World
-from gtm.retry import Backoff
+from gtm.runtime.files.atomic import replacing, sync_to_disk, write_file
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import wait_for_event
 from gtm.store.follower import Follower
 from gtm.store.state_file import WorldEncoder, load_world
-from gtm.waiting import wait_for_event
 
 _MAX_BACKOFF_S = 60.0
 _MAX_TIME_SHARE = 0.1

@@ -8,10 +8,10 @@ from contextlib import suppress
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.revocations import FLEET, Revocations, current_record
 from gtm.model.world import World
+from gtm.runtime.waiting import until_tick_s
 from gtm.store import codec, keys
 from gtm.store.follower import Follower
 from gtm.store.protocol import Compare, Delete, Put, Store
-from gtm.waiting import until_tick_s
 
 _CHECK_INTERVAL_S = 1.0
 

@@ -22,7 +22,7 @@ from gtm.manager.tasks.retention import (
     remove_expired_overrides,
 )
 from gtm.model.errors import StaleWrite, StoreUnavailable
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.store import keys
 from gtm.store.follower import Follower
 from gtm.store.protocol import Compare, Delete, Entry, Put, Store

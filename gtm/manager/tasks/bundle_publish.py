@@ -12,10 +12,10 @@ from gtm.federation.bundle import parse_bundle
 from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.identity.trust_bundle import Bundle, render_bundle
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable, WireError
+from gtm.runtime.waiting import until_tick_s
 from gtm.store import keys
 from gtm.store.follower import Follower
 from gtm.store.protocol import Compare, Put, Store
-from gtm.waiting import until_tick_s
 
 _log = structlog.get_logger()
 

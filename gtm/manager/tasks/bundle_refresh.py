@@ -36,12 +36,12 @@ from gtm.identity.trust_bundle import Bundle, render_bundle
 from gtm.model.document import Federation
 from gtm.model.errors import StaleWrite, StoreUnavailable, WireError
 from gtm.model.ids import MonotonicTime
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
+from gtm.runtime.supervision import log_and_suppress
 from gtm.store import keys
 from gtm.store.follower import Follower
 from gtm.store.leader_election import Election
 from gtm.store.protocol import Compare, Delete, Put, Store
-from gtm.supervision import log_and_suppress
 
 ROLE = "bundle-refresh"
 POLL_INTERVAL_S = 1.0

@@ -25,9 +25,9 @@ from gtm.model.document import DrillPlan
 from gtm.model.errors import GtmError, StaleWrite, StoreUnavailable
 from gtm.model.override import DRILL_PREFIX
 from gtm.model.world import World
+from gtm.runtime.waiting import cancel_and_wait, until_tick_s
 from gtm.store import keys
 from gtm.store.leader_election import Election
-from gtm.waiting import cancel_and_wait, until_tick_s
 
 _log = structlog.get_logger()
 ROLE = "drills"

@@ -33,9 +33,9 @@ from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 from gtm.recovery.plans.run import machine
 from gtm.recovery.plans.run.transition import Evidence
+from gtm.runtime.supervision import TaskSupervisor
 from gtm.store import keys
 from gtm.store.protocol import Delete
-from gtm.supervision import TaskSupervisor
 
 _RECHECK_S = 1.0
 """Watches end every wait early. This interval only notices deadlines."""

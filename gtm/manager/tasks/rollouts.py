@@ -13,9 +13,9 @@ import structlog
 from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.rollout.machine import advance
+from gtm.runtime.supervision import TaskSupervisor
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Delete, Put
-from gtm.supervision import TaskSupervisor
 
 _log = structlog.get_logger()
 POLL_INTERVAL_S = 0.5

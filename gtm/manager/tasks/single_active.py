@@ -22,10 +22,10 @@ from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.world import World
 from gtm.routing.inputs.fleet import FleetInputs, fleet_inputs_of
 from gtm.routing.single_active.following import LeaderChange, leader_changes, single_active_groups
+from gtm.runtime.waiting import wait_for_event
 from gtm.store import codec, keys
 from gtm.store.bulk.stored_format import PENDING
 from gtm.store.protocol import Compare, Delete, Put, Store
-from gtm.waiting import wait_for_event
 
 _RETRY_S = 1.0
 _MAX_COMPARES = 120

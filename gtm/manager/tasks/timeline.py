@@ -7,7 +7,7 @@ from contextlib import suppress
 from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.control.timeline.recorder import TimelineRecorder
 from gtm.model.errors import StaleWrite, StoreUnavailable
-from gtm.waiting import until_tick_s
+from gtm.runtime.waiting import until_tick_s
 
 POLL_INTERVAL_S = 0.5
 _AUDIT_INTERVAL_S = 2.0

@@ -20,10 +20,10 @@ from gtm.control.writes.rollback import commit_rollback, prepare_rollback
 from gtm.incidents.undo_machine import UndoStep, advance
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite, StoreUnavailable
 from gtm.model.recent_changes import RecentChange, UndoState
+from gtm.runtime.supervision import TaskSupervisor
 from gtm.store import keys
 from gtm.store.protocol import Compare, Put
 from gtm.store.ranges import read_entry
-from gtm.supervision import TaskSupervisor
 
 _log = structlog.get_logger()
 POLL_INTERVAL_S = 0.5

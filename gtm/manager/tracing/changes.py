@@ -18,7 +18,7 @@ from gtm.manager.planning.cycle import Cycle
 from gtm.manager.tracing.otlp import OtlpSpanExporter, TraceSpan, endpoint
 from gtm.model.ids import PositionText
 from gtm.model.world import World
-from gtm.waiting import wait_for_event
+from gtm.runtime.waiting import wait_for_event
 
 ACKNOWLEDGED_WITHIN_S = 15.0
 """How long a trace waits for gateways. Gateways that a change does not affect never acknowledge it."""

@@ -12,10 +12,10 @@ import aiohttp
 from aiohttp.abc import AbstractResolver, ResolveResult
 from yarl import URL
 
-from gtm.files.web_pki import web_pki_context
 from gtm.model.errors import GtmError
 from gtm.monitor.checks.allow_list import why_outside_allow_list
 from gtm.monitor.checks.resolver import BlockingHostLookup, Resolver, system_lookup
+from gtm.runtime.files.web_pki import web_pki_context
 
 
 class HostNotFound(GtmError):

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.monitor.checks.local_errors import NO_SUCH_NAME, RESOLVER_FAILED, unexpected_errors_are_local
 from gtm.monitor.checks.target import LocalCheckError
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 
 RESOLVE_EVERY_S = 10.0
 RESOLVE_TIMEOUT_S = 5.0

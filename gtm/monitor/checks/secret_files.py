@@ -7,9 +7,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from gtm.files.encoding import decode_text
 from gtm.model.document.health_check import require_ca_certificates, require_header_value
 from gtm.monitor.checks.target import LocalCheckError
+from gtm.runtime.files.encoding import decode_text
 
 _MAX_BYTES = 16 * 1024
 _MAX_CA_BYTES = 1024 * 1024

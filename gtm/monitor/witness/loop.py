@@ -37,11 +37,11 @@ from gtm.monitor.witness.votes import (
     apply_probe_round,
     restore_tally,
 )
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import until_tick_s
 from gtm.store import keys
 from gtm.store.codec import decode, encode
 from gtm.store.protocol import Delete, Put, Store, WriteOperation, count_fitting
-from gtm.waiting import until_tick_s
 
 if TYPE_CHECKING:
     from gtm.identity.sources.svid_files import IdentityFiles

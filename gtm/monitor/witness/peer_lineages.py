@@ -19,8 +19,8 @@ from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.identity.spiffe_id import DNS, MANAGER, allow_kinds
 from gtm.model.lineage import Lineage
 from gtm.model.world import World
+from gtm.runtime.waiting import until_tick_s
 from gtm.store.known_lineages import KnownLineages
-from gtm.waiting import until_tick_s
 
 LINEAGES_PATH = "/.gtm/lineages"
 _INTERVAL_S = 5.0

@@ -16,12 +16,12 @@ from prometheus_client import CollectorRegistry, Gauge
 from gtm.health.quorum import clusters_probed_by
 from gtm.model.errors import StoreUnavailable
 from gtm.model.world import World
+from gtm.runtime.waiting import wait_for_event
 from gtm.store import codec, keys
 from gtm.store.codec import StoreKeyKind
 from gtm.store.known_lineages import FencedStore
 from gtm.store.protocol import Listing, Store, StoreKeyChange
 from gtm.store.world_builder import WorldBuilder
-from gtm.waiting import wait_for_event
 
 _log = structlog.get_logger()
 

@@ -9,8 +9,8 @@ from pathlib import Path
 
 from gtm.renewal.signer.protocol import DEFAULT_PORT
 from gtm.renewal.signer.server import start_signer
+from gtm.runtime.telemetry.log import configure_daemon_logging
 from gtm.settings.address import ListenAddress
-from gtm.telemetry.log import configure_daemon_logging
 
 
 async def _serve(directory: Path, address: ListenAddress) -> None:

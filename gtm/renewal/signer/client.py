@@ -18,8 +18,6 @@ from pathlib import Path
 
 import msgspec
 
-from gtm.files.encoding import decode_lines
-from gtm.files.owned_directory import OwnedDirectory, open_directory
 from gtm.identity.ca.authority import identity_file_contents
 from gtm.identity.ca.certificates import is_from_builtin_ca
 from gtm.identity.ca.renewal_list import is_process_certificate, key_fingerprint
@@ -37,7 +35,9 @@ from gtm.renewal.signer.offers import (
 )
 from gtm.renewal.signer.protocol import DEFAULT_PORT, TIMEOUT_S, RenewalRequest, RenewalResponse, encode_line
 from gtm.renewal.tie_breaker_request import REISSUE_ADVICE
-from gtm.retry import Backoff
+from gtm.runtime.files.encoding import decode_lines
+from gtm.runtime.files.owned_directory import OwnedDirectory, open_directory
+from gtm.runtime.retry import Backoff
 from gtm.settings.address import DialAddress
 
 _CHAIN_FILE = SVID_FILE_NAMES[0]

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 
 import msgspec
 
-from gtm.arrays import np
 from gtm.costs.cost_matrix import IntMatrix, columns_by_cost
 from gtm.costs.distance import TrafficSource
 from gtm.health.rotation_status import AccessPath
@@ -25,6 +24,7 @@ from gtm.routing.shares.ranking import NumpyObjectArray, fallback_table_for
 from gtm.routing.shares.rounding import TOTAL, shares_of
 from gtm.routing.shares.strategies import allows_fast_path
 from gtm.routing.shares.waterfall import all_fully_eligible, exclusion_of, plain_fallback, single_target
+from gtm.runtime.arrays import np
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -12,9 +12,9 @@ All arithmetic is integer, and every tie has a rule, so all replicas get the sam
 from itertools import pairwise, starmap
 from typing import TypeAlias
 
-from gtm.arrays import np
 from gtm.costs.cost_matrix import IntMatrix
 from gtm.routing.flow_instance import FlowSolverInput
+from gtm.runtime.arrays import np
 
 INFINITE = 1 << 60
 """The cost of a forbidden arc, and the capacity of an unlimited one."""

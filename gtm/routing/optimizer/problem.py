@@ -12,7 +12,6 @@ from dataclasses import dataclass
 
 import msgspec
 
-from gtm.arrays import BoolArray, np
 from gtm.costs.cost_matrix import COST_PER_MS, IntMatrix
 from gtm.model.document import CapacityPart
 from gtm.model.ids import ClusterName
@@ -46,6 +45,7 @@ from gtm.routing.shares.waterfall import (
     nearest_route,
     route_of,
 )
+from gtm.runtime.arrays import BoolArray, np
 
 UNITS = 1_000_000
 """A service's total demand in solver units, so shares are exact to one part in a million."""

@@ -10,7 +10,6 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from gtm.arrays import ObjectArray, np
 from gtm.costs.cost_matrix import COST_PER_MS, IntMatrix, columns_by_cost
 from gtm.costs.distance import MAX_CROSSING_COST_MS, TrafficSource
 from gtm.health.rotation_status import AccessPath, InRotationStatus
@@ -33,6 +32,7 @@ from gtm.routing.eligibility import (
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.inputs.service import ServiceInputs, reported_hosts
 from gtm.routing.shares.waterfall import plain_fallback
+from gtm.runtime.arrays import ObjectArray, np
 
 NumpyObjectArray = ObjectArray
 MAX_SHARED_TABLE = 500

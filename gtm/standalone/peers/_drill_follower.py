@@ -25,7 +25,7 @@ from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.errors import GuardRefused, StaleWrite
 from gtm.model.ids import DocumentKey
 from gtm.model.override import DRILL_PREFIX
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.standalone.peers import _messages as messages
 from gtm.standalone.peers.link import Empty, PeerLink
 from gtm.store.protocol import Compare, Delete, Put

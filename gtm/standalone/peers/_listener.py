@@ -11,9 +11,9 @@ import ssl
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.settings.address import ListenAddress
-from gtm.waiting import cancel_and_wait
 
 MAX_HANDSHAKES = 64
 _HANDSHAKE_TIMEOUT_S = 10.0

@@ -12,8 +12,8 @@ import ssl
 import tempfile
 from pathlib import Path
 
-from gtm.files.encoding import decode_lines
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.encoding import decode_lines
 
 _MIN_LENGTH, _MAX_LENGTH = 32, 4096
 _MIN_DISTINCT = 8

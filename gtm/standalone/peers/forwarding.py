@@ -21,8 +21,8 @@ from gtm.model.errors import GuardRefused, StaleWrite
 from gtm.model.forwarded_changes import OverrideSelector, PeerOutcome
 from gtm.model.name_servers import NodeStatus
 from gtm.model.override import Override
-from gtm.retry import Backoff
 from gtm.routing.guards.overrides import check_switch
+from gtm.runtime.retry import Backoff
 from gtm.standalone.peers._drill_follower import DrillFollower
 from gtm.standalone.peers._drill_leader import DrillLeader
 from gtm.standalone.peers._messages import Sender, describe_override

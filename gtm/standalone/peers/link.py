@@ -21,10 +21,10 @@ from aiohttp import web
 
 from gtm.manager.settings import PeerSettings
 from gtm.model.errors import ConfigError, GtmError
+from gtm.runtime.supervision import log_and_suppress
 from gtm.settings.address import DialAddress, ListenAddress
 from gtm.standalone.peers._listener import listening
 from gtm.standalone.peers._tls import read_secret, tls_contexts
-from gtm.supervision import log_and_suppress
 
 T = TypeVar("T")
 T_co = TypeVar("T_co", covariant=True)

@@ -16,6 +16,7 @@ import structlog
 from msgspec.structs import replace
 
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.bulk import stored_format
 from gtm.store.bulk.stored_format import (
@@ -35,7 +36,6 @@ from gtm.store.bulk.stored_format import (
 from gtm.store.codec import DeletionApproval
 from gtm.store.protocol import Compare, Delete, DeletePrefix, Entry, Put, Store, WriteOperation
 from gtm.store.ranges import read_entry
-from gtm.waiting import cancel_and_wait
 
 LEASE_S = 15
 """After a writer has been gone this long, another manager finishes or removes its change."""

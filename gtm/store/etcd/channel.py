@@ -18,9 +18,10 @@ import grpc
 from etcd3 import etcdrpc
 from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
-from gtm.files.changes import file_change_stamp
 from gtm.model.errors import RecordError, StoreUnavailable
-from gtm.retry import Backoff
+from gtm.runtime.files.changes import file_change_stamp
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store.etcd.error_codes import (
     Compacted,
     Denied,
@@ -33,7 +34,6 @@ from gtm.store.etcd.error_codes import (
 )
 from gtm.store.etcd.history_check import HistoryTracker
 from gtm.store.keys import DEFAULT_PREFIX
-from gtm.waiting import cancel_and_wait
 
 ATTEMPT_TIMEOUT_S = 1.5
 """Seconds after which a request moves from a member that fails a health check to one that passes it."""

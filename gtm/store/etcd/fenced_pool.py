@@ -17,13 +17,13 @@ from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StoreUnavailable
 from gtm.model.lineage import Lineage
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.codec import Epoch
 from gtm.store.etcd.channel import ATTEMPT_TIMEOUT_S, AttemptFailed, EtcdChannelPool, EtcdClientConfig
 from gtm.store.etcd.error_codes import EtcdErrorClass, etcd_error_advice
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Entry
-from gtm.waiting import cancel_and_wait
 
 _Connection = tuple[str, int]
 """A channel's purpose and its endpoint's index."""

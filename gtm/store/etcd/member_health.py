@@ -13,9 +13,9 @@ from google.protobuf.unknown_fields import UnknownFieldSet
 
 from gtm.model.errors import StoreUnavailable
 from gtm.model.outage import MemberHealth
+from gtm.runtime.waiting import until_tick_s
 from gtm.store.etcd.channel import EtcdChannelPool, cancelled_from_outside
 from gtm.store.etcd.fenced_pool import FencedChannelPool
-from gtm.waiting import until_tick_s
 
 _IS_LEARNER = 5
 """A field of Member in etcd's rpc.proto that is newer than the generated stubs."""

@@ -18,7 +18,7 @@ from google.protobuf.message import Message
 
 from gtm.model.agent_user import AgentUser
 from gtm.model.errors import ConfigError, StoreUnavailable
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.store import keys
 
 log = structlog.get_logger()

@@ -19,7 +19,8 @@ from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.lineage import Lineage
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import wait_for_event
 from gtm.store.etcd.channel import EtcdChannelPool, EtcdClientConfig, TlsFiles
 from gtm.store.etcd.error_codes import Compacted, LeaseGone, OutcomeUnknown
 from gtm.store.etcd.history_check import EtcdResponseHeader
@@ -39,7 +40,6 @@ from gtm.store.protocol import (
     WriteOperation,
     reject_conflicting_operations,
 )
-from gtm.waiting import wait_for_event
 
 __all__ = ["EtcdClientConfig", "EtcdStore", "TlsFiles"]
 

@@ -21,10 +21,10 @@ from etcd3 import etcdrpc
 from etcd3.etcdrpc.kv_pb2 import Event
 
 from gtm.model.errors import StoreUnavailable
+from gtm.runtime.waiting import cancel_and_wait, until_tick_s
 from gtm.store.etcd.channel import ATTEMPT_TIMEOUT_S, EtcdChannel, EtcdChannelPool, cancelled_from_outside
 from gtm.store.etcd.error_codes import Compacted, EtcdErrorClass, classify_etcd_error
 from gtm.store.protocol import RevisionBatch, StoreKeyChange
-from gtm.waiting import cancel_and_wait, until_tick_s
 
 QUIET_S = 3.0
 """Seconds of silence after which a progress request checks that the member is alive."""

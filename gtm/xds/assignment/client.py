@@ -23,9 +23,9 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.model.errors import ConfigError, GtmError, WireError
 from gtm.model.ids import Position, UnixTime
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait, until_tick_s
 from gtm.store.known_lineages import KnownLineages
-from gtm.waiting import cancel_and_wait, until_tick_s
 from gtm.xds.assignment.lineage_check import LineageCheck
 from gtm.xds.assignment.placement import CHECK_INTERVAL_S, ManagerConnection, Rebalancer
 from gtm.xds.assignment.receiver import PartialAssignment

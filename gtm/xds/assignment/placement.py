@@ -15,7 +15,7 @@ import msgspec
 
 from gtm.model.errors import ConfigError
 from gtm.model.ids import Position
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 
 SERVICE = "gtm.v1.Placement"
 LOCATE = "Locate"

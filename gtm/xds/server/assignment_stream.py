@@ -13,7 +13,7 @@ import grpc
 from envoy.service.discovery.v3.discovery_pb2 import DeltaDiscoveryRequest
 
 from gtm.model.ids import Position
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.xds.protocol.client_status import redact
 from gtm.xds.protocol.messages import SERVING_KEY, read_request
 from gtm.xds.protocol.subscription import Variant, XdsNack, XdsResponse

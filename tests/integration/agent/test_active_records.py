@@ -14,13 +14,13 @@ from gtm.model.ids import ServiceKey
 from gtm.model.lineage import Lineage, Takeover
 from gtm.model.single_active import ActiveRecord
 from gtm.monitor.witness.peer_lineages import LINEAGES_PATH, PeerLineages
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.etcd.fenced_store import FencedEtcdStore
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 from gtm_agent.gateways.active_records import ActiveRecords
 from tests.support.etcd import EtcdCluster, patient_store
 from tests.support.gateway_world import cluster_document

@@ -11,8 +11,8 @@ from prometheus_client import CollectorRegistry
 
 from gtm.identity.ca.authority import Authority
 from gtm.model.report import Served
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.settings.load import load_settings
-from gtm.waiting import cancel_and_wait
 from gtm_agent.agent import Agent
 from gtm_agent.settings import AgentSettings
 from tests.integration.agent.stage import GATEWAY, stage

@@ -15,7 +15,7 @@ from gtm.dns.geo.background import SAVED_TABLE, BackgroundGeography
 from gtm.dns.geo.client_map import compile_client_map
 from gtm.dns.geo.location_table import LocationRules, ReadRequest
 from gtm.model.document import ClientMapSpec
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from tests.support.geoip_reader import (
     FIRST_CLIENT,
     FRANKFURT,

@@ -14,7 +14,7 @@ from gtm.identity.ca.authority import Authority
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import CaptureRules, ExportedKubernetesService
 from gtm.policy.load import load_documents
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.xds.sidecar.node import SidecarNodeMetadata
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.sidecar_settings import SidecarSettings

@@ -15,10 +15,10 @@ from gtm.model.ids import Position
 from gtm.model.lineage import Lineage
 from gtm.model.persistent_map import Map
 from gtm.model.world import World
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import keys
 from gtm.store.leader_election import Election, leading_gauge
 from gtm.store.memory import MemoryStore
-from gtm.waiting import cancel_and_wait
 from tests.integration.dns_publish.test_lease import takeover
 from tests.integration.hosted_dns.publishing import EU, EU_2, US, in_virtual_time, publication, routing
 from tests.integration.hosted_dns.test_loop import running

@@ -18,9 +18,9 @@ from gtm.model.ids import ServiceKey
 from gtm.model.persistent_map import Map
 from gtm.model.vote import AddressVote, TargetVotes
 from gtm.model.world import World
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store.leader_election import Election, leading_gauge
 from gtm.store.memory import MemoryStore
-from gtm.waiting import cancel_and_wait
 from tests.integration.hosted_dns.publishing import EU, EU_2, US, in_virtual_time, publication, routing
 from tests.support.hosted_dns import DISCONNECT
 

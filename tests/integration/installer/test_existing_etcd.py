@@ -9,12 +9,12 @@ import sys
 import pytest
 import yaml
 
-from gtm.files.atomic import replace_file
 from gtm.identity.ca.operations import init_trust_domain
 from gtm.installer.cluster import cluster_clients
 from gtm.installer.etcd_users import remove_agent_job
 from gtm.installer.fleet_file import load_fleet_file
 from gtm.installer.releases import MANAGER, read_release
+from gtm.runtime.files.atomic import replace_file
 from gtm.store.etcd.channel import TlsFiles
 from gtm.store.protocol import Put
 from tests.support.checked_servers import Ca

@@ -25,7 +25,7 @@ from gtm.installer.cluster import ClusterClient
 from gtm.installer.identities import plan_secrets
 from gtm.installer.values import SIDECAR_CA_SECRET
 from gtm.model.ids import Position
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.xds.resource import make_snapshot
 from gtm.xds.sidecar.node import SidecarNodeMetadata
 from gtm_agent.injection.init_container import write_bootstrap

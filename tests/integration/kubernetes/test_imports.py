@@ -28,7 +28,7 @@ from gtm.model.report import (
     ServiceReport,
 )
 from gtm.model.world import World
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.xds.resource import XdsSnapshot
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.kubernetes.import_controller import Importer

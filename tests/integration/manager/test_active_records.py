@@ -8,9 +8,9 @@ import pytest
 from gtm.manager.break_glass import BreakGlassBackend
 from gtm.manager.tasks.single_active import follow_leaders
 from gtm.model.ids import ServiceKey
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 from tests.support.etcd import EtcdCluster, patient_store
 from tests.support.fleet_records import WEB, report
 from tests.support.waiting import until

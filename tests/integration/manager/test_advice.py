@@ -23,11 +23,11 @@ from gtm.cli.app import app
 from gtm.incidents.compute import compute_incidents
 from gtm.manager.break_glass import BreakGlassBackend, FixedCallerAuthenticator
 from gtm.routing.compute import compute_plan
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Delete, Put
 from gtm.store.state_file import records_of
-from gtm.waiting import cancel_and_wait
 from tests.integration.manager.advice_cases import CASES, later
 from tests.support.pki import make_pki
 from tests.support.single_active_fleet import report_gates

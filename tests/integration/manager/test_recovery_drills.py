@@ -17,7 +17,7 @@ from gtm.manager.tasks.drills import DrillSchedule
 from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.errors import GuardRefused
 from gtm.recovery.plans.readiness.evaluate import fleet_readiness
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from tests.integration.manager import test_recovery_runs
 from tests.integration.manager.test_recovery_runs import PLAN, SCRIPTS
 from tests.support.gateway_world import service_document

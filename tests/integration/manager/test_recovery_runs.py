@@ -14,7 +14,7 @@ from gtm.api.switchover_client import SwitchoverRun
 from gtm.lab.hooks import install_hook
 from gtm.manager.app import ManagerApp
 from gtm.recovery.switchover.messages import SwitchoverRequest
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from tests.integration.agent.test_single_active import served_by
 from tests.integration.agent.two_clusters import ADDRESSES, TwoClusters
 from tests.integration.manager.stage import Stage

@@ -33,10 +33,10 @@ from gtm.model.report import ClusterProfile, LocalityHealth, Served, ServiceRepo
 from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.settings import WitnessTiming
 from gtm.monitor.witness.site_reports import MAX_REPORT_BYTES, SITE_REPORT_PATH, SentReport
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 from tests.integration.manager.stage import addresses, running, stage_in, started
 from tests.support.etcd import EtcdCluster
 from tests.support.ingress_records import balancer, ingress_report

@@ -6,9 +6,9 @@ import asyncio
 import pytest
 
 from gtm.manager.app import ManagerApp
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 from tests.integration.manager.stage import ADDRESSES, WEB, addresses, running
 from tests.support.failing_tasks import FailingTasks
 from tests.support.records import report

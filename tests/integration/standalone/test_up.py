@@ -8,8 +8,8 @@ from collections import defaultdict
 import aiohttp
 import pytest
 
-from gtm.files.changes import file_stamps
 from gtm.model.ids import Position
+from gtm.runtime.files.changes import file_stamps
 from tests.support.standalone import Standalone, zone
 from tests.support.waiting import until, until_answered
 

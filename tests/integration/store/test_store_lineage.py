@@ -16,6 +16,7 @@ from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import Position
 from gtm.monitor.witness import peer_lineages
 from gtm.monitor.witness.registry import WitnessView
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.codec import Epoch
 from gtm.store.epochs import takeover_write
@@ -25,7 +26,6 @@ from gtm.store.follower import Follower
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Put
 from gtm.store.state_file import dump_world
-from gtm.waiting import cancel_and_wait
 from tests.integration.manager.stage import agent, running, stage_in
 from tests.support.etcd import EtcdCluster, patient_store
 from tests.support.waiting import until

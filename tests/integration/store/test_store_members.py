@@ -11,7 +11,7 @@ from etcd3 import etcdrpc
 from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StaleWrite, StoreUnavailable
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.store.etcd.channel import EtcdChannelPool, EtcdClientConfig
 from gtm.store.etcd.store import EtcdStore
 from gtm.store.follower import Follower

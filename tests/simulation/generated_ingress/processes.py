@@ -24,8 +24,8 @@ from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.site_reports import REPORT_INTERVAL_S, SentReport, is_site_record
 from gtm.monitor.witness.targets import LoadBalancerPort, PeerWitnessTarget
 from gtm.monitor.witness.votes import WitnessProbeResult
+from gtm.runtime.waiting import until_tick_s
 from gtm.store import codec, keys
-from gtm.waiting import until_tick_s
 from tests.simulation import resources
 from tests.simulation.generated_ingress.cluster import ClusterAgent
 from tests.simulation.processes import EPOCH_S, TIMING

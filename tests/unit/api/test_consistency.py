@@ -15,10 +15,10 @@ from gtm.cli.commands.traffic.override_scope import fetch_overrides
 from gtm.manager.break_glass import BreakGlassBackend
 from gtm.model.errors import RecordError, StoreUnavailable
 from gtm.model.vote import WitnessHeartbeat
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 from tests.integration.dashboard import fleet
 from tests.support.standalone import zone
 from tests.support.waiting import until

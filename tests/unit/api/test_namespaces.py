@@ -19,10 +19,10 @@ from gtm.cli.commands.identity.auth import app
 from gtm.manager.break_glass import BreakGlassBackend
 from gtm.model.errors import ConfigError
 from gtm.model.override import Action, Override
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 from tests.support.records import cluster, service
 
 OVERRIDES = {"own": "shop/web", "foreign": "bank/web", "cluster-wide": "", "drill-1": "shop/web"}

@@ -8,10 +8,10 @@ from prometheus_client import CollectorRegistry
 
 from gtm.api.app import api_application
 from gtm.manager.break_glass import BreakGlassBackend
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
-from gtm.waiting import cancel_and_wait
 from tests.support.waiting import until
 from tests.unit.api.test_rollouts import NamedGate
 

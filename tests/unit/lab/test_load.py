@@ -18,7 +18,7 @@ from gtm.lab.load import (
     LoadGenerator,
     LoggedRequest,
 )
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from tests.support.ports import free_port
 
 

@@ -12,7 +12,7 @@ from gtm.dns.geo.maxmind import GeographyCache, read_geography
 from gtm.manager.outputs.xds import AssignmentOutput, ClientMapCache, assignment_view_name
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import ClientMap
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.xds.resource import LISTENER, ROUTE
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from tests.benchmarks.assignments import reachable_world

@@ -25,7 +25,7 @@ from gtm.model.document import Cluster
 from gtm.model.persistent_map import Map
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.xds.resource import ENDPOINT
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.snapshot import build_snapshot, prepare_translation

@@ -25,7 +25,7 @@ from gtm.notify.records import CURSORS, DeliveryCursor, log_key
 from gtm.notify.sender import Sender
 from gtm.notify.settings import DestinationSettings, NotificationSettings
 from gtm.notify.webhook import NotDelivered, WebhookClient
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from gtm.store.leader_election import Election, leading_gauge
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put

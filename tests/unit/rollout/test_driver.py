@@ -12,10 +12,10 @@ from gtm.model.ids import ServiceKey
 from gtm.model.rollout import PauseCause, RolloutPhase
 from gtm.model.vote import WitnessHeartbeat
 from gtm.rollout import commands
+from gtm.runtime.supervision import TaskSupervisor
 from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
-from gtm.supervision import TaskSupervisor
 from tests.unit.rollout.fleet import WEB, RolloutFleet, signal
 
 KEY = keys.rollout(WEB)

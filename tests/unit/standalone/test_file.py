@@ -10,11 +10,11 @@ import sys
 
 import pytest
 
-from gtm.files.watcher import FileWatcher
-from gtm.files.write_events import PathEvents
 from gtm.model.errors import ConfigError
 from gtm.model.world import World
 from gtm.policy.load import ValidatedResources
+from gtm.runtime.files.watcher import FileWatcher
+from gtm.runtime.files.write_events import PathEvents
 from gtm.standalone import ports
 from gtm.standalone.file_sync import plan_resource_sync
 from gtm.standalone.resource_file import read_resource_file

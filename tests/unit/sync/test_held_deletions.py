@@ -9,9 +9,9 @@ import pytest
 
 from gtm.model.errors import GuardRefused
 from gtm.model.sync_record import CONFIRM_DELETION
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.sync import controller, object_cache
 from gtm.sync.controller import SyncController
-from gtm.waiting import cancel_and_wait
 from tests.support.fleet_api import memory_api
 from tests.support.waiting import until, until_answered
 from tests.unit.sync.test_undone_versions import MANIFEST, Cluster, Fleet

@@ -7,12 +7,12 @@ import pytest
 import yaml
 
 from gtm.api.client import ApiUnreachable
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.sync import controller
 from gtm.sync.controller import GTM_API_GROUP, SyncController, watched_kinds
 from gtm.sync.reconcile import IN_EFFECT
 from gtm.sync.rollouts import render_rollout_status
 from gtm.sync.status import render_stale_status, render_status
-from gtm.waiting import cancel_and_wait
 from tests.support import argocd
 from tests.support.fleet_api import memory_api
 from tests.support.waiting import until

@@ -8,10 +8,10 @@ from structlog.testing import capture_logs
 
 from gtm.control.manager_protocol import wait_for_revision
 from gtm.control.writes.audit_store import last_change_revision
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.sync.controller import SyncController
 from gtm.sync.kubernetes_client import ClusterObjects, ObjectListing
 from gtm.sync.reconcile import UNDO_IF_BROKEN
-from gtm.waiting import cancel_and_wait
 from tests.support.fleet_api import memory_api
 
 MANIFEST = """apiVersion: gtm.internal/v1alpha1

@@ -18,7 +18,7 @@ from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import ExportedKubernetesService
 from gtm.model.multicluster_service import ExportConflict
-from gtm.waiting import wait_for_event
+from gtm.runtime.waiting import wait_for_event
 from gtm_agent.kubernetes.core_types import EndpointSlice, KubeObjectT, KubeService
 from gtm_agent.kubernetes.events import KubeEventSubject
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute

@@ -23,8 +23,8 @@ from gtm.kubernetes.client import (
 )
 from gtm.kubernetes.objects import KubernetesObject
 from gtm.model.ids import ServiceKey
-from gtm.retry import Backoff
-from gtm.waiting import wait_for_event
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import wait_for_event
 from gtm_agent.kubernetes.events import KubeEventSubject, warning_event
 from gtm_agent.sources.kubernetes.services import KubernetesInventory
 

@@ -15,10 +15,10 @@ from gtm.dns.supervisor.standalone import serve_zones
 from gtm.manager.settings import DnsSettings
 from gtm.model.document import TransferPart
 from gtm.model.errors import ConfigError
+from gtm.runtime.telemetry.log import configure_daemon_logging
 from gtm.settings.address import ListenAddress
 from gtm.settings.load import load_settings
 from gtm.settings.yaml_parser import Raw
-from gtm.telemetry.log import configure_daemon_logging
 
 _MAX_WORKERS = 64
 _DEFAULT_LISTEN = "127.0.0.1:5300"

@@ -46,9 +46,9 @@ from gtm.cli.render.areas import name_sources
 from gtm.cli.render.forecasts import problems_of, show_impact, show_loads, show_problems, show_shares
 from gtm.cli.watch import Row
 from gtm.drill.report.redaction import with_redacted_scenario
-from gtm.files.encoding import decode_lines
 from gtm.lab.context import LabContext, read_context
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.encoding import decode_lines
 
 if TYPE_CHECKING:
     from gtm.drill.scenarios.parser import ParsedScenario

@@ -12,9 +12,9 @@ from rich.console import Console
 
 from gtm.api.roles import Role
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, emit, make_table, show, sync_command
-from gtm.files.atomic import replace_file
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import parse_duration
+from gtm.runtime.files.atomic import replace_file
 
 app = typer.Typer(no_args_is_help=True)
 

@@ -34,7 +34,7 @@ from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import parse_duration
 from gtm.renewal.signer.client import renew_machine
-from gtm.telemetry.log import configure_daemon_logging
+from gtm.runtime.telemetry.log import configure_daemon_logging
 
 app = typer.Typer(no_args_is_help=True)
 CaDirectoryArgument = Annotated[Path, typer.Argument(metavar="DIR", help="The CA directory.")]

@@ -29,9 +29,9 @@ from gtm.cli.output import (
 )
 from gtm.cli.render.forecasts import problems_of, show_problems, show_whole_forecast
 from gtm.cli.watch import Row
-from gtm.files.encoding import decode_lines
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import parse_duration
+from gtm.runtime.files.encoding import decode_lines
 from gtm.settings.yaml_parser import parse_yaml_or_json
 
 EXTRA_TIMEOUT_S = 120.0

@@ -11,10 +11,10 @@ from gtm.cli.output import command, dial_address, duration_s, emit, invalid_valu
 from gtm.identity.ca_file import read_ca_file
 from gtm.identity.sources.expiry import require_valid_etcd
 from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.runtime.telemetry.log import configure_logging
 from gtm.store.etcd.channel import EtcdChannel
 from gtm.store.etcd.rbac import bootstrap_etcd, remove_agent
 from gtm.store.keys import DEFAULT_PREFIX
-from gtm.telemetry.log import configure_logging
 
 app = typer.Typer(no_args_is_help=True)
 EtcdEndpointOption = Annotated[str, typer.Option("--endpoint", metavar="HOST:PORT", help="Any etcd member.")]

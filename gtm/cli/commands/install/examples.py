@@ -6,9 +6,9 @@ from typing import Annotated
 
 import typer
 
-from gtm import bundled
 from gtm.cli.output import emit, sync_command
 from gtm.model.errors import ConfigError
+from gtm.runtime import bundled
 
 
 @sync_command

@@ -30,8 +30,8 @@ from gtm.lab.lab import Lab, LabStartError
 from gtm.lab.long_link import check_round_trip
 from gtm.lab.setup.manifests import WEB
 from gtm.lab.topology import HEARTBEAT_S, LEASE_S, PROBE_INTERVAL_S, RAMP_EVERY_S, RAMP_STEP, timeout_factor
-from gtm.telemetry.log import configure_logging
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.telemetry.log import configure_logging
+from gtm.runtime.waiting import cancel_and_wait
 
 _INDENT = 10
 _CHART_WIDTHS = (40, 100)

@@ -17,12 +17,12 @@ import typer
 from gtm.cli.commands.inspect.forecast import ServiceArgument
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, print_stderr, show_line
-from gtm.files.web_pki import web_pki_context
 from gtm.forecast.csv_samples import read_samples
 from gtm.forecast.steps import HISTORY_DAYS, HISTORY_STEPS, MAX_HORIZON_S, STEP_S, format_utc_minute, step_at
 from gtm.model.errors import ConfigError, GtmError
 from gtm.model.ids import UnixTime
 from gtm.model.report import MAX_REQUEST_RATE
+from gtm.runtime.files.web_pki import web_pki_context
 
 _MAX_BYTES = 64 << 20
 _QUERY_TIMEOUT_S = 150

@@ -13,9 +13,9 @@ from gtm.cli.output import command, leaf_errors, sync_command
 from gtm.manager.app import serve_until_signalled
 from gtm.manager.settings import ManagerSettings
 from gtm.model.errors import ConfigError
+from gtm.runtime.telemetry.log import configure_daemon_logging
+from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
 from gtm.settings.load import load_settings, log_ignored_variables
-from gtm.telemetry.log import configure_daemon_logging
-from gtm.telemetry.responsive import tune_interpreter_for_latency
 
 ConfigOption = Annotated[
     Path, typer.Option("--config", "-c", metavar="FILE", help="The settings file (manager.yaml).")

@@ -15,16 +15,16 @@ from gtm.cli.commands.install.init import DEFAULT_FILE
 from gtm.cli.output import emit, sync_command
 from gtm.manager.settings import StandaloneSettings
 from gtm.model.world import World
+from gtm.runtime.telemetry.log import configure_daemon_logging
+from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
+from gtm.runtime.telemetry.watchdog import feed_watchdog
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.settings.address import ListenAddress
 from gtm.settings.load import load_settings, log_ignored_variables
 from gtm.settings.yaml_parser import Raw
 from gtm.standalone.app import run_standalone
 from gtm.standalone.discovery import StandaloneInstance
 from gtm.standalone.state_dir import TOKEN
-from gtm.telemetry.log import configure_daemon_logging
-from gtm.telemetry.responsive import tune_interpreter_for_latency
-from gtm.telemetry.watchdog import feed_watchdog
-from gtm.waiting import cancel_and_wait
 
 
 @sync_command

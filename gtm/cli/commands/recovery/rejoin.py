@@ -10,12 +10,12 @@ from gtm.cli.commands.recovery.sites import RootIdentityOption, find_site
 from gtm.cli.commands.recovery.unmanaged import rejoin_steps
 from gtm.cli.output import EXIT_FAILED, command, emit, fail
 from gtm.model.override import Action
+from gtm.runtime.telemetry.log import configure_logging
 from gtm.store import keys
 from gtm.takeover import rejoin as procedure
 from gtm.takeover.host import RecoverySite
 from gtm.takeover.lost_sites import clusters_at
 from gtm.takeover.member_state import open_client, world_of
-from gtm.telemetry.log import configure_logging
 
 
 @command

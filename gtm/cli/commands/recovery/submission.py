@@ -29,7 +29,7 @@ from gtm.cli.prompt import ask_yes_or_no
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StoreUnavailable
 from gtm.model.recovery_run import RecoveryRun, RecoveryState
 from gtm.recovery.plans.run.messages import RecoveryPreview, RecoveryProgress, RecoveryRequest, describe_loss
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 
 _UNREACHABLE = (ApiUnreachable, ResponseLost, StoreUnavailable)
 _RECONNECT_S = 60.0

@@ -32,6 +32,7 @@ from gtm.recovery.plans.run.steps import plan_steps, remaining_work
 from gtm.routing.simulation.impact import forecast
 from gtm.routing.simulation.scenarios import with_override_changes
 from gtm.routing.single_active.commands import run_command
+from gtm.runtime.telemetry.log import configure_logging
 from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.store.keys import DEFAULT_PREFIX
 from gtm.takeover.host import RecoverySite
@@ -53,7 +54,6 @@ from gtm.takeover.takeover import (
 )
 from gtm.takeover.unmanaged import plan_unmanaged
 from gtm.takeover.verification import wait_for_processes
-from gtm.telemetry.log import configure_logging
 
 _Force = Annotated[bool, typer.Option("--force", help="Take over although a lost site still responds.")]
 _DryRun = Annotated[bool, typer.Option("--dry-run", help="Only show what would change.")]

@@ -35,8 +35,8 @@ from gtm.cli.output import (
     show,
 )
 from gtm.cli.watch import Row
-from gtm.files.atomic import replace_file
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.atomic import replace_file
 
 _DEFAULT_LIMIT = 20
 _MAX_SEARCHED_RECORDS = 1000

@@ -9,9 +9,9 @@ from typing import Annotated
 import typer
 
 from gtm.cli.output import ApiAccess, api_command
+from gtm.runtime.telemetry.log import configure_daemon_logging
 from gtm.sync.controller import EXPORT_LABEL_SELECTOR, SyncController
 from gtm.sync.kubernetes_client import open_cluster
-from gtm.telemetry.log import configure_daemon_logging
 
 
 @api_command

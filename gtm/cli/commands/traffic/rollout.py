@@ -32,7 +32,7 @@ from gtm.cli.output import (
 )
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import humanize_duration
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 
 app = typer.Typer(no_args_is_help=True)
 _NAME = typer.Argument(

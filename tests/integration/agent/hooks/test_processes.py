@@ -10,9 +10,9 @@ import pytest
 
 from gtm.control.hook_orders import HookOrders
 from gtm.lab.hooks import install_hook
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import hook_keys, keys
 from gtm.store.protocol import Compare, Put
-from gtm.waiting import cancel_and_wait
 from gtm_agent.hooks.local import ProcessRunner
 from tests.integration.agent.hooks.site import AWKWARD_TEXT, Site, order
 from tests.support.etcd import EtcdCluster, patient_store

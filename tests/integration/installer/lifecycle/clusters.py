@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack
 
 import yaml
 
-from gtm.files.atomic import replace_file
+from gtm.runtime.files.atomic import replace_file
 from tests.integration.installer.lifecycle import cert_manager
 from tests.integration.installer.lifecycle.kubelet import NODE, Kubelet
 from tests.support.kubernetes import ADMIN, ControlPlane

@@ -11,7 +11,7 @@ import pytest
 
 from gtm.lab.demo import _database
 from gtm.lab.demo._database import query
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
 from tests.support.ports import free_port
 
 

@@ -15,12 +15,12 @@ from gtm.manager.planning.cycle import REBALANCE_BATCH, Cycle, next_batched_cycl
 from gtm.manager.planning.loop import Planner
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.follower import Follower
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
 from gtm.store.state_file import records_of
-from gtm.waiting import cancel_and_wait
 from tests.benchmarks.routing_worlds import Size, large_world
 from tests.support.fleet_records import report
 from tests.support.waiting import until

@@ -14,13 +14,13 @@ from prometheus_client import CollectorRegistry
 from gtm.manager.planning.world_cache import WorldFile, WorldSaver, same_content
 from gtm.model.errors import ConfigError
 from gtm.model.world import World
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
 from gtm.store.fold import fold_batch, fold_listing
 from gtm.store.follower import Follower
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Entry, Listing, Put, StoreKeyChange
 from gtm.store.state_file import without_signals
-from gtm.waiting import cancel_and_wait
 from tests.support.following import Seen
 from tests.support.records import cluster, examples, heartbeat
 from tests.support.waiting import until

@@ -8,8 +8,8 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.monitor.witness.registry import WitnessView
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store.memory import MemoryStore
-from gtm.waiting import cancel_and_wait
 from tests.unit.monitor.witness.worlds import cluster, puts
 
 

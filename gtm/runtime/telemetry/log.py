@@ -13,7 +13,7 @@ from typing import Literal
 import structlog
 from structlog.typing import EventDict, Processor, WrappedLogger
 
-from gtm.telemetry.streams import protect_standard_streams
+from gtm.runtime.telemetry.streams import protect_standard_streams
 
 ProcessLogLevel = Literal["debug", "info", "warning", "error"]
 

@@ -9,8 +9,8 @@ from structlog.testing import capture_logs
 
 from gtm.model.errors import ListenError, StoreUnavailable
 from gtm.monitor.witness.heartbeat_lease import TakenOver
-from gtm.supervision import Task, TaskSupervisor
-from gtm.waiting import cancel_and_wait
+from gtm.runtime.supervision import Task, TaskSupervisor
+from gtm.runtime.waiting import cancel_and_wait
 
 
 async def raise_directly(error):

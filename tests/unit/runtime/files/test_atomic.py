@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.files.atomic import replace_file, replace_files, replacing
+from gtm.runtime.files.atomic import replace_file, replace_files, replacing
 
 
 def contents(directory):

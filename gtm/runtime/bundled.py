@@ -27,5 +27,5 @@ EXAMPLES = {
 
 def bundled_file_path(source_path: str) -> Path:
     """Return a bundled path in the installed package, or else in the checkout."""
-    package = Path(__file__).parent
+    package = Path(__file__).parents[1]
     return (package / DIRECTORY if (package / DIRECTORY).is_dir() else package.parent) / source_path

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path
 
-from gtm.files.changes import file_system_type
+from gtm.runtime.files.changes import file_system_type
 
 _IN_MODIFY, _IN_CLOSE_WRITE = 0x2, 0x8
 _IN_ATTRIB, _IN_MOVE_SELF, _IN_DONT_FOLLOW = 0x4, 0x800, 0x2000000

@@ -13,7 +13,7 @@ from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
 from typing import NamedTuple
 
-from gtm.files.atomic import rename, replacing, sync_to_disk
+from gtm.runtime.files.atomic import rename, replacing, sync_to_disk
 
 _DIRECTORY = os.O_RDONLY | os.O_DIRECTORY
 _MAX_LINK_DEPTH = 16

@@ -7,7 +7,7 @@ from contextlib import suppress
 import pytest
 
 from gtm.lab.faults.injector import LabFaults
-from gtm.waiting import stop_tasks
+from gtm.runtime.waiting import stop_tasks
 
 
 @pytest.mark.parametrize("turns", range(8))

@@ -12,8 +12,8 @@ import pytest
 
 _START = """\
 import logging, os, resource, sys, warnings, structlog
-from gtm.telemetry.log import configure_daemon_logging
-from gtm.telemetry.streams import dropped_lines
+from gtm.runtime.telemetry.log import configure_daemon_logging
+from gtm.runtime.telemetry.streams import dropped_lines
 configure_daemon_logging(use_json=True)
 log = structlog.get_logger()
 """

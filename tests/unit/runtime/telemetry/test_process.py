@@ -8,8 +8,8 @@ from prometheus_client import CollectorRegistry
 
 from gtm.dns.ipc.messages import PROTOCOL, WorkerStatus
 from gtm.dns.supervisor.metrics import WorkerCounters
-from gtm.telemetry import streams
-from gtm.telemetry.process import LoopLag, register_process_metrics
+from gtm.runtime.telemetry import streams
+from gtm.runtime.telemetry.process import LoopLag, register_process_metrics
 from tests.support.waiting import until
 
 

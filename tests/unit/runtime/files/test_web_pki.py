@@ -4,7 +4,7 @@
 import aiohttp
 import pytest
 
-from gtm.files.web_pki import web_pki_context
+from gtm.runtime.files.web_pki import web_pki_context
 from tests.support.checked_servers import Ca, Site, server_context
 
 

@@ -5,7 +5,7 @@ import asyncio
 
 import pytest
 
-from gtm.retry import Backoff, parse_retry_after
+from gtm.runtime.retry import Backoff, parse_retry_after
 
 
 class Clock:

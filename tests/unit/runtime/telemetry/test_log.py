@@ -8,7 +8,7 @@ from collections.abc import Iterator
 import pytest
 import structlog
 
-from gtm.telemetry.log import configure_logging
+from gtm.runtime.telemetry.log import configure_logging
 
 
 @pytest.fixture(autouse=True)

@@ -41,7 +41,8 @@ from gtm.model.world import World
 from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
 from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.settings import WitnessTiming
-from gtm.retry import Backoff
+from gtm.runtime.retry import Backoff
+from gtm.runtime.supervision import TaskSupervisor
 from gtm.store.etcd import channel
 from gtm.store.etcd import store as etcd
 from gtm.store.etcd.store import EtcdClientConfig, EtcdStore
@@ -49,7 +50,6 @@ from gtm.store.etcd.watch import WatchStalled
 from gtm.store.follower import Follower
 from gtm.store.leader_election import Election, leading_gauge
 from gtm.store.memory import MemoryStore
-from gtm.supervision import TaskSupervisor
 from gtm.sync import controller
 from gtm.sync.kubernetes_client import ClusterObjects
 from gtm.xds.assignment.client import AssignmentClient

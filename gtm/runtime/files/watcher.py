@@ -9,9 +9,15 @@ from typing import AnyStr
 
 import structlog
 
-from gtm.files.changes import MAX_WRITER_WAIT_S, Stamp, file_stamp, is_another_file, is_open_for_writing
-from gtm.files.write_events import PathEvents, WriteEvents
-from gtm.waiting import set_when_readable, until_tick_s, wait_for_event
+from gtm.runtime.files.changes import (
+    MAX_WRITER_WAIT_S,
+    Stamp,
+    file_stamp,
+    is_another_file,
+    is_open_for_writing,
+)
+from gtm.runtime.files.write_events import PathEvents, WriteEvents
+from gtm.runtime.waiting import set_when_readable, until_tick_s, wait_for_event
 
 _log = structlog.get_logger()
 

@@ -15,8 +15,8 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.model.errors import FatalError
 from gtm.model.ids import MonotonicTime
-from gtm.retry import Backoff
-from gtm.waiting import stop_tasks
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import stop_tasks
 
 _log = structlog.get_logger()
 _FIRST_BACKOFF_S, _MAX_BACKOFF_S = 0.5, 30.0

@@ -6,8 +6,8 @@ import time
 
 import pytest
 
-from gtm.files.changes import MAX_WRITER_WAIT_S, WatchedFiles
-from gtm.files.write_events import WriteEvents
+from gtm.runtime.files.changes import MAX_WRITER_WAIT_S, WatchedFiles
+from gtm.runtime.files.write_events import WriteEvents
 
 
 @pytest.fixture

@@ -11,8 +11,8 @@ from prometheus_client.process_collector import ProcessCollector
 from prometheus_client.registry import Collector
 
 from gtm import __version__
-from gtm.telemetry.streams import dropped_lines
-from gtm.waiting import until_tick_s
+from gtm.runtime.telemetry.streams import dropped_lines
+from gtm.runtime.waiting import until_tick_s
 
 _LAG_BUCKETS_S = (0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1.0, 5.0)
 
