@@ -3,7 +3,6 @@
 
 from collections.abc import Collection, Iterable, Iterator
 
-from gtm.costs.callers import clusters_without_callers
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.wording import abbreviate_names, describe_traffic_split, message_fingerprint
 from gtm.model.document import Routing
@@ -12,6 +11,7 @@ from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.world import World
 from gtm.policy.analysis import rules
 from gtm.policy.analysis.placement import check_routing_policies, known_regions
+from gtm.policy.costs.callers import clusters_without_callers
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.document_set import build_document_set
 from gtm.settings.validation_errors import suggest_name

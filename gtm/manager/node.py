@@ -20,6 +20,7 @@ from aiohttp import web
 from prometheus_client import CollectorRegistry
 
 from gtm.control.demand.forecaster import DemandForecaster
+from gtm.control.notify.notifier import Notifier
 from gtm.control.views.alerts import IncidentTracker
 from gtm.control.views.recent_changes import RecentChangeLog
 from gtm.control.views.service_metrics import ServiceMetrics
@@ -54,7 +55,6 @@ from gtm.model.world import World
 from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.settings import witness_timing
 from gtm.monitor.witness.site_reports import SentReport
-from gtm.notify.notifier import Notifier
 from gtm.policy.analysis.ingress_hosts import check_ingress_hosts, rival_claims
 from gtm.runtime.supervision import Task, TaskSupervisor
 from gtm.runtime.telemetry.process import LoopLag

@@ -11,6 +11,7 @@ from typing import Literal, Self
 from pydantic import Field, field_validator, model_validator
 
 from gtm.api.settings import ApiSettings, RetentionSettings
+from gtm.control.notify.settings import NotificationSettings
 from gtm.dns.config import (
     CookieOptions,
     EncryptedDnsOptions,
@@ -24,7 +25,6 @@ from gtm.model.document_base import Label
 from gtm.model.ids import Cidr
 from gtm.model.syntax.quantity import Duration
 from gtm.monitor.checks.settings import CheckSettings
-from gtm.notify.settings import NotificationSettings
 from gtm.settings.address import DialAddress, ListenAddress
 from gtm.settings.base import SettingsPart
 from gtm.settings.sections import (

@@ -12,7 +12,6 @@ from operator import attrgetter
 
 import msgspec
 
-from gtm.costs.cost_matrix import CostChanges
 from gtm.health.shift_timing import may_be_due
 from gtm.health.withdrawal import UnreachableClustersByWitness, cluster_ledger_writes, unreachable_reports
 from gtm.model.changes import changed_keys
@@ -22,6 +21,7 @@ from gtm.model.ledger import LedgerWrite
 from gtm.model.override import Override, is_address_or_host_name
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.world import World
+from gtm.policy.costs.cost_matrix import CostChanges
 from gtm.routing._equivalent_services import find_equivalents
 from gtm.routing.eligibility import CandidateClusters, build_candidates
 from gtm.routing.host_claims import HostClaimIndex, index_host_claims

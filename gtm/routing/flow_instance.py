@@ -9,7 +9,7 @@ with convex costs (Ahuja, Magnanti, Orlin: Network Flows, section 14.3).
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from gtm.costs.cost_matrix import IntMatrix
+from gtm.policy.costs.cost_matrix import IntMatrix
 from gtm.runtime.arrays import FloatArray, np
 
 UNLIMITED = 1 << 40

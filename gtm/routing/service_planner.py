@@ -11,8 +11,6 @@ from dataclasses import dataclass
 import msgspec
 from msgspec.structs import replace
 
-from gtm.costs.callers import is_client_only
-from gtm.costs.distance import TrafficSource
 from gtm.health.rotation_status import AccessPath
 from gtm.model.document import AllDownFallback
 from gtm.model.ids import ClusterName
@@ -20,6 +18,8 @@ from gtm.model.ledger import BudgetedShares
 from gtm.model.plan import Fallback, Route, ServicePlan
 from gtm.model.reason import Because, Reason
 from gtm.model.rollout import RolloutRecord
+from gtm.policy.costs.callers import is_client_only
+from gtm.policy.costs.distance import TrafficSource
 from gtm.routing.eligibility import CandidateClusters, RoutingCandidate
 from gtm.routing.inputs.capacity import endpoint_rates, endpoints_needed
 from gtm.routing.inputs.cluster_limits import CeilingQuantity, ClusterCeilingKey, ceiling_use_per_request

@@ -28,7 +28,7 @@ UNDO_REVISION = "undo/_revision"
 UNDONE_VERSIONS = "undo/versions"
 """The versions of synced resources that were rolled back (gtm.control.writes.undone_versions)."""
 NOTIFICATIONS = "notifications/"
-"""The notification log and its cursors (gtm.notify.records)."""
+"""The notification log and its cursors (gtm.control.notify.records)."""
 TIMELINE = "timeline/"
 """The events that `gtm events` shows (gtm.control.timeline.storage)."""
 HISTORY_PREFIXES = ("audit/", "drills/", "demand/", NOTIFICATIONS, TIMELINE)

@@ -29,7 +29,7 @@ PURE = (
         "gtm.health",
         "gtm.routing",
         "gtm.policy",
-        "gtm.costs",
+        "gtm.policy.costs",
         "gtm.runtime.arrays",
         "gtm.forecast",
     ),

@@ -19,9 +19,9 @@ from gtm.model.vote import AddressVote
 from gtm.monitor.witness.local_gateways import clusters_without_quorum
 from gtm.recovery.switchover.machine import is_abandoned, reopen
 from gtm.recovery.switchover.observation import observe_groups
-from gtm.rollout import commands
-from gtm.rollout.machine import advance
 from gtm.routing.inputs.fleet import fleet_inputs_of
+from gtm.routing.rollout import commands
+from gtm.routing.rollout.machine import advance
 from gtm.routing.single_active.following import leader_changes
 from gtm.store import codec, keys
 from tests.simulation import resources

@@ -3,7 +3,7 @@
 
 import msgspec
 
-from gtm.injection.config import ClusterSidecarSettings, PodConfig, SidecarAgentConnection
+from gtm.xds.injection.config import ClusterSidecarSettings, PodConfig, SidecarAgentConnection
 from tests.support.helm import expand
 
 TEMPLATE = ClusterSidecarSettings(

@@ -17,6 +17,8 @@ import pytest
 
 from gtm.control.demand.history_file import TOTAL, HistoryFile
 from gtm.control.demand.seeds import copy_seeds
+from gtm.control.notify.message import Notification
+from gtm.control.notify.records import CURSORS, HEAD, LOG, DeliveryCursor, NotificationCheckpoint
 from gtm.control.timeline import storage as timeline
 from gtm.control.writes.audit_log import check_chain
 from gtm.control.writes.undone_versions import check_undone_versions
@@ -31,8 +33,6 @@ from gtm.installer.fleet_file import load_fleet_file
 from gtm.installer.saved_fleet import load_saved_fleet
 from gtm.manager.planning.world_cache import WorldFile
 from gtm.model.world import World
-from gtm.notify.message import Notification
-from gtm.notify.records import CURSORS, HEAD, LOG, DeliveryCursor, NotificationCheckpoint
 from gtm.policy.load import load_documents
 from gtm.store import codec
 from gtm.store.bulk.stored_format import read_previous, undo_prefix

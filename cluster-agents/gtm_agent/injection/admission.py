@@ -4,10 +4,10 @@
 import json
 from base64 import b64encode
 
-from gtm.injection.config import ClusterSidecarSettings, Manifest
-from gtm.injection.pod import inject_sidecar
-from gtm.injection.selection import skip_reason
 from gtm.model.errors import ConfigError
+from gtm.xds.injection.config import ClusterSidecarSettings, Manifest
+from gtm.xds.injection.pod import inject_sidecar
+from gtm.xds.injection.selection import skip_reason
 
 
 def review_pod(

@@ -11,11 +11,11 @@ from pathlib import Path
 
 import msgspec
 
-from gtm.injection.config import ADMIN_PORT, BUNDLE_FILE, CONFIG_DIRECTORY, POD_INFO_DIRECTORY, PodConfig
-from gtm.injection.probe_listeners import probe_cluster, probe_listener
 from gtm.model.errors import ConfigError
 from gtm.model.interception import CaptureRules
 from gtm.runtime.files.atomic import replace_file
+from gtm.xds.injection.config import ADMIN_PORT, BUNDLE_FILE, CONFIG_DIRECTORY, POD_INFO_DIRECTORY, PodConfig
+from gtm.xds.injection.probe_listeners import probe_cluster, probe_listener
 from gtm.xds.sidecar.bootstrap import render_sidecar_bootstrap, render_sidecar_secrets
 from gtm.xds.sidecar.node import SidecarNodeMetadata
 from gtm_agent.sidecars.packet_rules import install_nftables_rules, ip_families

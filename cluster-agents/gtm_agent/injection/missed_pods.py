@@ -6,9 +6,9 @@ import asyncio
 import msgspec
 import structlog
 
-from gtm.injection.selection import INJECT_LABEL, skip_reason
 from gtm.kubernetes.client import UNREACHABLE, KubernetesApi, KubernetesApiError, list_pages
 from gtm.model.interception import INJECTED_LABEL
+from gtm.xds.injection.selection import INJECT_LABEL, skip_reason
 
 _log = structlog.get_logger()
 

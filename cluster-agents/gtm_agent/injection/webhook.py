@@ -17,10 +17,10 @@ import structlog
 from aiohttp import web
 
 from gtm.identity.sources.svid_files import Identity
-from gtm.injection.config import TEMPLATE_ANNOTATION, ClusterSidecarSettings, SidecarAgentConnection
-from gtm.injection.resources import cpu_limit_for_quota
 from gtm.kubernetes.client import UNREACHABLE, KubernetesApi, KubernetesApiError
 from gtm.model.errors import ConfigError
+from gtm.xds.injection.config import TEMPLATE_ANNOTATION, ClusterSidecarSettings, SidecarAgentConnection
+from gtm.xds.injection.resources import cpu_limit_for_quota
 from gtm_agent.injection.admission import review_pod
 from gtm_agent.injection.cpu_quota import requires_cpu_limit
 from gtm_agent.sidecar_settings import InjectionSettings

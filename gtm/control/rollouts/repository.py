@@ -25,8 +25,8 @@ from gtm.model.errors import ConfigError, GuardRefused, StaleWrite, StoreUnavail
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.rollout import RolloutRecord
 from gtm.model.world import World
-from gtm.rollout import commands
-from gtm.rollout.commands import start_errors
+from gtm.routing.rollout import commands
+from gtm.routing.rollout.commands import start_errors
 from gtm.runtime.retry import Backoff
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Put

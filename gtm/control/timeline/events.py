@@ -9,9 +9,9 @@ from enum import StrEnum
 import msgspec
 from msgspec.structs import replace
 
+from gtm.control.notify.message import distinct_lines, one_line
 from gtm.model.calendar import Calendar
 from gtm.model.ids import ServiceName, UnixTime
-from gtm.notify.message import distinct_lines, one_line
 
 MAX_EVENTS = 500
 MAX_BYTES = 2 << 20

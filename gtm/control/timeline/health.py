@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Turns changes of the ledger into failovers, shifts and returns. Pure.
 
-`gtm.notify.conditions` finds the changes, so the timeline and the notifications agree on them.
+`gtm.control.notify.conditions` finds the changes, so the timeline and the notifications agree on them.
 """
 
 from collections import defaultdict
@@ -10,13 +10,13 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from gtm.control.notify.conditions import FleetAlertConditions, take_cluster_messages, track_conditions
+from gtm.control.notify.message import NotificationMessage
 from gtm.control.timeline.events import MAX_SERVICES, EventKind, StoredEvent, TimelineUpdate
 from gtm.model.ledger import ServiceLedger
 from gtm.model.plan import RoutingPlan
 from gtm.model.reason import Reason
 from gtm.model.world import World
-from gtm.notify.conditions import FleetAlertConditions, take_cluster_messages, track_conditions
-from gtm.notify.message import NotificationMessage
 
 GROUP_S = 60.0
 """Services that change in the same way within this time of the first are one event."""

@@ -9,6 +9,8 @@ from collections.abc import Callable, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from gtm.control.notify.conditions import FleetAlertConditions
+from gtm.control.notify.records import decode, pack_condition_state, unpack_condition_state
 from gtm.control.timeline.events import TimelineUpdate, event_ids_to_prune
 from gtm.control.timeline.health import record_changes, record_stages
 from gtm.control.timeline.operations import (
@@ -22,8 +24,6 @@ from gtm.control.writes import audit_log, audit_store
 from gtm.drill.records import State, state_key
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.notify.conditions import FleetAlertConditions
-from gtm.notify.records import decode, pack_condition_state, unpack_condition_state
 from gtm.store.protocol import Compare, Delete, Put, Store
 from gtm.store.ranges import read_entry
 

@@ -6,9 +6,9 @@ from dataclasses import dataclass
 
 import msgspec
 
+from gtm.control.notify.records import StoredAlertConditionState, decode
 from gtm.control.timeline.events import StoredEvent
 from gtm.model.ids import Position, Sentence, ServiceName
-from gtm.notify.records import StoredAlertConditionState, decode
 from gtm.store import keys
 from gtm.store.protocol import Entry, Store
 from gtm.store.ranges import read_values

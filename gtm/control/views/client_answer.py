@@ -10,7 +10,6 @@ from typing import Protocol, runtime_checkable
 
 import msgspec
 
-from gtm.costs.distance import DEFAULT_CLIENTS
 from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.answer_table.steering import SteeredSet
 from gtm.dns.answer_table.table import AnswerTable
@@ -26,6 +25,7 @@ from gtm.model.document import ClientMapSpec
 from gtm.model.ids import Sentence, ServiceKey, SourceName
 from gtm.model.plan import RoutingPlan, Source, SourceKind
 from gtm.model.world import World
+from gtm.policy.costs.distance import DEFAULT_CLIENTS
 
 _ADDRESS_TYPES = (RRType.A, RRType.AAAA)
 _PLANNED_ZONE, _PLANNED_HOST = "invalid", "planned.invalid"

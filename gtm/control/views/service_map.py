@@ -5,7 +5,6 @@ from typing import Literal
 
 import msgspec
 
-from gtm.costs.distance import traffic_sources
 from gtm.health.fleet import view_fleet
 from gtm.incidents.services import is_passive
 from gtm.model.ids import EndpointCount, Side, SourceName, WholePercent
@@ -13,6 +12,7 @@ from gtm.model.locality import Coordinates
 from gtm.model.plan import ClusterVerdict, Liveness, Route, RoutingPlan, ServicePlan
 from gtm.model.reason import HEALTHY_FALLBACK_REASONS
 from gtm.model.world import World
+from gtm.policy.costs.distance import traffic_sources
 
 SiteState = Literal["down", "out of rotation", "passive", "in rotation"]
 

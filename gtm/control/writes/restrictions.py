@@ -7,7 +7,6 @@ in a fleet without gateways other controllers enforce it.
 
 from collections.abc import Iterator
 
-from gtm.costs.callers import clusters_without_callers
 from gtm.model.document import DestinationRule, GlobalService
 from gtm.model.document.external_service import ExternalHostService
 from gtm.model.document.istio.destination_rule import index_rules_by_host, rules_for
@@ -20,6 +19,7 @@ from gtm.policy.closed_access.restrictions import (
     find_unmet_tls,
     served_services,
 )
+from gtm.policy.costs.callers import clusters_without_callers
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.index.hosts import host_covers
 from gtm.policy.translate.document_set import DocumentSet, build_document_set

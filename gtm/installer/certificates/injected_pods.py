@@ -12,16 +12,16 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 
 from gtm.identity.svid import load_pem_chain
-from gtm.injection.config import (
+from gtm.installer.cluster import ClusterClient, CommandFailed, Manifest
+from gtm.model.interception import INJECTED_LABEL
+from gtm.renewal.ca_secret import CaSecret
+from gtm.xds.injection.config import (
     ADMIN_PORT,
     BUNDLE_ANNOTATION,
     BUNDLE_FILE,
     POD_INFO_DIRECTORY,
     SIDECAR_CONTAINER,
 )
-from gtm.installer.cluster import ClusterClient, CommandFailed, Manifest
-from gtm.model.interception import INJECTED_LABEL
-from gtm.renewal.ca_secret import CaSecret
 from gtm.xds.resources.names import WORKLOAD_TRUST
 from gtm.xds.sidecar.tls import OWN_GATEWAY_TRUST, WORKLOAD_CERTIFICATE
 

@@ -4,11 +4,11 @@
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
-from gtm.injection.probes import KEEP_READINESS_PROBE
 from gtm.installer.chart_manifests import pod_specs
 from gtm.installer.cluster import Manifest
 from gtm.installer.fleet_file import ChartValues
 from gtm.installer.platforms.detection import Platform
+from gtm.xds.injection.probes import KEEP_READINESS_PROBE
 
 _AWS = "service.beta.kubernetes.io/aws-load-balancer-"
 _CROSS_ZONE = "load_balancing.cross_zone.enabled"

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Drives rollouts: stores each decision of `gtm.rollout.machine` by compare-and-swap.
+"""Drives rollouts: stores each decision of `gtm.routing.rollout.machine` by compare-and-swap.
 
 Every manager runs this task and there is no leader, so losing a manager delays no step and no rollback.
 """
@@ -12,7 +12,7 @@ import structlog
 
 from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.model.errors import StaleWrite, StoreUnavailable
-from gtm.rollout.machine import advance
+from gtm.routing.rollout.machine import advance
 from gtm.runtime.supervision import TaskSupervisor
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Delete, Put

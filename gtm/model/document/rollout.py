@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The `Rollout` resource: moves a service's traffic to a new version in checked steps.
 
-gtm.rollout runs it, and gtm.model.rollout holds its progress.
+gtm.routing.rollout runs it, and gtm.model.rollout holds its progress.
 """
 
 from collections import Counter

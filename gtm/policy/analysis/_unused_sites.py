@@ -3,13 +3,13 @@
 
 from collections.abc import Iterator
 
-from gtm.costs.cost_matrix import build_cost_matrix
-from gtm.costs.distance import RegionPairLookup, traffic_sources
 from gtm.health.fleet import view_fleet
 from gtm.model.document import Document, GlobalService
 from gtm.model.geography.residency import allowed_regions_by_locality
 from gtm.model.persistent_map import Map
 from gtm.model.world import World
+from gtm.policy.costs.cost_matrix import build_cost_matrix
+from gtm.policy.costs.distance import RegionPairLookup, traffic_sources
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.document_set import DocumentSet
 

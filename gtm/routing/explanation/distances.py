@@ -10,18 +10,18 @@ from functools import cached_property
 
 from msgspec.structs import replace
 
-from gtm.costs.cost_matrix import build_cost_matrix
-from gtm.costs.distance import (
+from gtm.health.fleet import ClusterView, view_fleet
+from gtm.model.plan import Route, RoutingPlan, ServicePlan, Source
+from gtm.model.reason import NOT_COMPARED_WITH, TIED_WITH, Because, Reason
+from gtm.model.world import World
+from gtm.policy.costs.cost_matrix import build_cost_matrix
+from gtm.policy.costs.distance import (
     RegionPairLookup,
     TrafficSource,
     locality_tier,
     round_trip_ms,
     traffic_sources,
 )
-from gtm.health.fleet import ClusterView, view_fleet
-from gtm.model.plan import Route, RoutingPlan, ServicePlan, Source
-from gtm.model.reason import NOT_COMPARED_WITH, TIED_WITH, Because, Reason
-from gtm.model.world import World
 
 _NEVER_CHOSEN = frozenset({Reason.FORBIDDEN, Reason.NOT_ACTIVE, Reason.NOT_EXPORTED, Reason.NO_GATEWAY})
 

@@ -7,15 +7,15 @@ Unchanged parts are reused from one state to the next, so changes can be detecte
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 
-from gtm.costs.callers import clusters_without_callers
-from gtm.costs.cost_matrix import CostMatrix, build_cost_matrix
-from gtm.costs.distance import RegionPairLookup, TrafficSource, traffic_sources
 from gtm.health.fleet import ClusterView, view_fleet
 from gtm.health.target_quorum import FleetTargetVoters, target_voters
 from gtm.model.document import ClientMapSpec, GlobalService
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.override import Override
 from gtm.model.world import World
+from gtm.policy.costs.callers import clusters_without_callers
+from gtm.policy.costs.cost_matrix import CostMatrix, build_cost_matrix
+from gtm.policy.costs.distance import RegionPairLookup, TrafficSource, traffic_sources
 from gtm.routing.inputs.cluster_limits import ClusterCeilings, ceilings_of
 from gtm.routing.inputs.demand import DemandByCluster, demand_of
 from gtm.routing.inputs.service import (

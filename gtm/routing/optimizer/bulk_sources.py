@@ -10,12 +10,12 @@ from dataclasses import dataclass
 
 import msgspec
 
-from gtm.costs.cost_matrix import IntMatrix, columns_by_cost
-from gtm.costs.distance import TrafficSource
 from gtm.health.rotation_status import AccessPath
 from gtm.model.ids import ClusterName
 from gtm.model.plan import Exclusion, Fallback, Route, Target
 from gtm.model.reason import Because, Reason
+from gtm.policy.costs.cost_matrix import IntMatrix, columns_by_cost
+from gtm.policy.costs.distance import TrafficSource
 from gtm.routing.eligibility import ACCESSES, CandidateClusters, FallbackTier, RoutingCandidate
 from gtm.routing.flow_instance import UNLIMITED
 from gtm.routing.inputs.fleet import FleetInputs

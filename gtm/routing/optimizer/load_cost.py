@@ -9,8 +9,8 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from gtm.costs.cost_matrix import MAX_PATH_COST, IntMatrix
 from gtm.model.document import CapacityPart
+from gtm.policy.costs.cost_matrix import MAX_PATH_COST, IntMatrix
 from gtm.routing.flow_instance import UNLIMITED
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.runtime.arrays import FloatArray, np

@@ -12,7 +12,7 @@ All arithmetic is integer, and every tie has a rule, so all replicas get the sam
 from itertools import pairwise, starmap
 from typing import TypeAlias
 
-from gtm.costs.cost_matrix import IntMatrix
+from gtm.policy.costs.cost_matrix import IntMatrix
 from gtm.routing.flow_instance import FlowSolverInput
 from gtm.runtime.arrays import np
 

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 
 import msgspec
 
-from gtm.costs.cost_matrix import IntMatrix
+from gtm.policy.costs.cost_matrix import IntMatrix
 from gtm.routing.eligibility import RoutingCandidate
 from gtm.routing.optimizer.load_cost import PRIORITY_COST
 from gtm.routing.shares.strategies import STRATEGIES

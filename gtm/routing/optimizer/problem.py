@@ -12,11 +12,11 @@ from dataclasses import dataclass
 
 import msgspec
 
-from gtm.costs.cost_matrix import COST_PER_MS, IntMatrix
 from gtm.model.document import CapacityPart
 from gtm.model.ids import ClusterName
 from gtm.model.plan import Route, SourceKind, Target
 from gtm.model.reason import Because, Reason
+from gtm.policy.costs.cost_matrix import COST_PER_MS, IntMatrix
 from gtm.routing.eligibility import FallbackTier, RoutingCandidate
 from gtm.routing.flow_instance import UNLIMITED, FlowSolverInput
 from gtm.routing.inputs.service import ServiceInputs

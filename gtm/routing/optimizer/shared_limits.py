@@ -10,8 +10,8 @@ ceilings are exceeded before any demand goes unserved.
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
-from gtm.costs.cost_matrix import COST_PER_MS, IntMatrix
 from gtm.model.ids import ServiceKey
+from gtm.policy.costs.cost_matrix import COST_PER_MS, IntMatrix
 from gtm.routing.flow_instance import UNLIMITED
 from gtm.routing.inputs.cluster_limits import (
     CeilingQuantity,

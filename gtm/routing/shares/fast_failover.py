@@ -8,10 +8,10 @@ builds the route. Recovered clusters are not added. The full plan replaces this 
 from collections.abc import Callable, Mapping, Sequence
 from operator import attrgetter
 
-from gtm.costs.distance import TrafficSource
 from gtm.health.rotation_status import AccessPath
 from gtm.model.plan import Fallback, Route, Target
 from gtm.model.reason import Because, Reason
+from gtm.policy.costs.distance import TrafficSource
 from gtm.routing.eligibility import CandidateClusters, FallbackTier, RoutingCandidate, build_candidate
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shares.rounding import apportion

@@ -12,11 +12,11 @@ from math import ceil
 
 from msgspec.structs import replace
 
-from gtm.costs.distance import TrafficSource
 from gtm.health.fleet import ClusterView
 from gtm.model.document import DistributePart, Routing
 from gtm.model.document.global_service import Strategy
 from gtm.model.locality import Locality, topology_labels
+from gtm.policy.costs.distance import TrafficSource
 from gtm.routing.eligibility import FallbackTier, RoutingCandidate
 from gtm.routing.shares.ranking import exclude_by_policy
 

@@ -10,8 +10,6 @@ from functools import lru_cache
 
 from msgspec.structs import replace
 
-from gtm.costs.cost_matrix import COST_PER_MS, IntMatrix, columns_by_cost
-from gtm.costs.distance import MAX_CROSSING_COST_MS, TrafficSource
 from gtm.health.rotation_status import AccessPath, InRotationStatus
 from gtm.model.document import PolicyPart
 from gtm.model.geography.areas import UNLOCATED
@@ -22,6 +20,8 @@ from gtm.model.geography.residency import (
 )
 from gtm.model.plan import Fallback, Source, SourceKind
 from gtm.model.reason import Because, Reason
+from gtm.policy.costs.cost_matrix import COST_PER_MS, IntMatrix, columns_by_cost
+from gtm.policy.costs.distance import MAX_CROSSING_COST_MS, TrafficSource
 from gtm.routing.eligibility import (
     CandidateClusters,
     ClusterRotationPhase,

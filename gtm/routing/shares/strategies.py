@@ -13,11 +13,11 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
-from gtm.costs.distance import TrafficSource, locality_tier
 from gtm.health.fleet import ClusterView
 from gtm.model.document.global_service import Routing, Strategy
 from gtm.model.plan import Route
 from gtm.model.reason import Because, Reason
+from gtm.policy.costs.distance import TrafficSource, locality_tier
 from gtm.routing.eligibility import FallbackTier, RoutingCandidate
 from gtm.routing.shares import istio_locality
 from gtm.routing.shares.istio_locality import TieredCandidates

@@ -13,7 +13,6 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import asdict
 
-from gtm.costs.distance import RegionPairLookup, TrafficSource, round_trip_ms, traffic_sources
 from gtm.health.fleet import view_fleet
 from gtm.model.ids import RequestsPerSecond, Sentence, ServiceName
 from gtm.model.impact import Impact, Moved, StaleAnswers
@@ -21,6 +20,7 @@ from gtm.model.plan import Route, RoutingPlan, SourceKind
 from gtm.model.readiness import NeededRecovery
 from gtm.model.route_outcome import RouteOutcome
 from gtm.model.world import World
+from gtm.policy.costs.distance import RegionPairLookup, TrafficSource, round_trip_ms, traffic_sources
 from gtm.routing.answered_addresses import answered_targets
 from gtm.routing.compute import replan
 from gtm.routing.inputs.demand import demand_of, offered_load

@@ -17,13 +17,13 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from gtm.costs.distance import TrafficSource
 from gtm.health.failing_gateways import has_failed_listener
 from gtm.health.rotation_status import AccessPath, usable_gateways
 from gtm.model.ids import Side
 from gtm.model.plan import Exclusion, Liveness, Route, ServicePlan, Source, SourceKind, Target
 from gtm.model.reason import Because, Reason
 from gtm.model.single_active import ActiveCluster
+from gtm.policy.costs.distance import TrafficSource
 from gtm.routing.eligibility import build_candidate
 from gtm.routing.inputs.service import ServiceInputs, reported_hosts
 from gtm.routing.service_clusters import client_routes, service_cluster, unreachable_last_resorts

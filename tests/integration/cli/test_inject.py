@@ -11,7 +11,7 @@ import msgspec
 import pytest
 import yaml
 
-from gtm.injection.config import TEMPLATE_ANNOTATION
+from gtm.xds.injection.config import TEMPLATE_ANNOTATION
 from tests.support.injection import TEMPLATE
 
 pytestmark = pytest.mark.integration

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from gtm.model.ids import ServiceKey
 from gtm.model.rollout import RequestSample, RolloutPhase
 from gtm.policy.load import load_documents
-from gtm.rollout.transitions import enter_phase
+from gtm.routing.rollout.transitions import enter_phase
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
 from tests.integration.dashboard.screen import open_screen

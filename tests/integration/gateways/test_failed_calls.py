@@ -13,8 +13,8 @@ import pytest
 
 from gtm.model.ids import ServiceKey
 from gtm.model.rollout import RolloutLimits
-from gtm.rollout.checks import find_regression
-from gtm.rollout.observation import _sample
+from gtm.routing.rollout.checks import find_regression
+from gtm.routing.rollout.observation import _sample
 from gtm.xds.resources.names import WASM_CAN_CRASH
 from gtm_agent.wasm.modules import WasmModuleProvider
 from gtm_agent.wasm_settings import WasmSettings

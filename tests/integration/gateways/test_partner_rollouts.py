@@ -7,12 +7,12 @@ import msgspec
 import pytest
 
 from gtm.model.plan import SubsetSplit
-from gtm.rollout import commands
+from gtm.routing.rollout import commands
 from tests.integration.gateways.mesh import ask
 from tests.support.envoy import eventually
 from tests.support.gateway_world import Fleet, policy_document
 from tests.support.partner_fleets import partner_fleets
-from tests.unit.rollout.fleet import RULE, WEB, RolloutFleet, manifest
+from tests.unit.routing.rollout.fleet import RULE, WEB, RolloutFleet, manifest
 
 pytestmark = pytest.mark.integration
 

@@ -13,7 +13,7 @@ from aiohttp import web
 from grpc_health.v1 import health, health_pb2, health_pb2_grpc
 from msgspec.structs import replace
 
-from gtm.injection.pod import inject_sidecar
+from gtm.xds.injection.pod import inject_sidecar
 from gtm_agent.injection.init_container import write_bootstrap
 from tests.support.envoy import Envoy
 from tests.support.injection import TEMPLATE, make_pod, pod_config

@@ -9,7 +9,6 @@ import pytest
 import pytest_asyncio
 import yaml
 
-from gtm.injection.pod import inject_sidecar
 from gtm.installer import etcd_users
 from gtm.installer.addresses import ClusterAddresses, read_addresses, wait_for_addresses
 from gtm.installer.chart_manifests import preview_manifests
@@ -24,6 +23,7 @@ from gtm.installer.starter_file import discover_clusters, format_fleet_file
 from gtm.installer.values import release_values
 from gtm.installer.workloads import wait_for_workloads
 from gtm.model.errors import ConfigError
+from gtm.xds.injection.pod import inject_sidecar
 from tests.support.injection import TEMPLATE, make_pod
 from tests.support.kubernetes import needs
 from tests.support.waiting import until_answered

@@ -15,8 +15,6 @@ from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from gtm.identity.sources.svid_files import IdentityFiles
-from gtm.injection.config import BUNDLE_ANNOTATION
-from gtm.injection.pod import inject_sidecar
 from gtm.installer.certificates.consumers import is_mount_current
 from gtm.installer.certificates.injected_pods import SidecarRoots, list_fixed_bundles, update_injected_pods
 from gtm.installer.certificates.inventory import ClusterSecretRef, managed_trust_domains
@@ -26,6 +24,8 @@ from gtm.installer.identities import plan_secrets
 from gtm.installer.values import SIDECAR_CA_SECRET
 from gtm.model.ids import Position
 from gtm.runtime.waiting import cancel_and_wait
+from gtm.xds.injection.config import BUNDLE_ANNOTATION
+from gtm.xds.injection.pod import inject_sidecar
 from gtm.xds.resource import make_snapshot
 from gtm.xds.sidecar.node import SidecarNodeMetadata
 from gtm_agent.injection.init_container import write_bootstrap

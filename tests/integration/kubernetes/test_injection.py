@@ -13,10 +13,10 @@ import yaml
 from prometheus_client import CollectorRegistry
 
 from gtm.identity.ca.authority import Authority
-from gtm.injection.selection import OTHER_PROXIES, skip_reason
 from gtm.kubernetes.client import KubernetesApi
 from gtm.runtime.waiting import cancel_and_wait
 from gtm.settings.load import load_settings
+from gtm.xds.injection.selection import OTHER_PROXIES, skip_reason
 from gtm_agent.identities import AgentIdentityFiles
 from gtm_agent.injection.cpu_quota import requires_cpu_limit
 from gtm_agent.injection.missed_pods import MissedPodScanner

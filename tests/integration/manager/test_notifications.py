@@ -8,7 +8,7 @@ import aiohttp
 import pytest
 import yaml
 
-from gtm.notify.records import CURSORS
+from gtm.control.notify.records import CURSORS
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
 from gtm.store.ranges import read_entry

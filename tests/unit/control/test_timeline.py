@@ -25,8 +25,8 @@ from gtm.model.ledger import ClusterLedger, OutOfRotation, ServiceLedger, Withdr
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
 from gtm.model.rollout import RolloutPhase
-from gtm.rollout.transitions import enter_phase
 from gtm.routing.compute import compute_plan
+from gtm.routing.rollout.transitions import enter_phase
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
 from tests.support.records import rollouts

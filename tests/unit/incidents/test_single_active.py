@@ -5,6 +5,7 @@ import pytest
 from msgspec.structs import replace
 
 from gtm.control.diagnostics.service_health import unhealthy_target_problems
+from gtm.control.notify.conditions import FleetAlertConditions, track_conditions
 from gtm.incidents.closed_without_etcd import state_without_etcd
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.incidents.facts import LocalProcessHealth, OutageChecks
@@ -15,7 +16,6 @@ from gtm.model.persistent_map import Map
 from gtm.model.report import GatewayStatus
 from gtm.model.signals import Signal
 from gtm.model.single_active import ActiveRecord, GateReport, Switchover, SwitchoverStage
-from gtm.notify.conditions import FleetAlertConditions, track_conditions
 from gtm.recovery.switchover.advice import status_row
 from gtm.recovery.switchover.observation import observe_groups
 from gtm.routing.simulation.scenarios import settle_and_plan

@@ -37,7 +37,7 @@ webhooks:
         {{- else }}
         - {key: gtm.internal/inject, operator: In, values: [enabled]}
         {{- end }}
-    # The agent would leave these pods unchanged (gtm/injection/selection.py), so they do not wait for it.
+    # The agent would leave these pods unchanged (gtm/xds/injection/selection.py), so they do not wait for it.
     matchConditions:
       - name: not-on-the-host-network
         expression: "!has(object.spec.hostNetwork) || !object.spec.hostNetwork"

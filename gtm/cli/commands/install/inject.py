@@ -11,11 +11,11 @@ import msgspec
 import typer
 
 from gtm.cli.output import command, emit
-from gtm.injection.config import TEMPLATE_ANNOTATION, ClusterSidecarSettings
-from gtm.injection.manifests import inject_manifests
 from gtm.installer.cluster import run_program
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.encoding import decode_text
+from gtm.xds.injection.config import TEMPLATE_ANNOTATION, ClusterSidecarSettings
+from gtm.xds.injection.manifests import inject_manifests
 
 
 @command

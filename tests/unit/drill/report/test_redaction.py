@@ -18,6 +18,8 @@ from gtm.api.handlers.rollback import AuditLog
 from gtm.api.handlers.timeline import TimelineReads
 from gtm.control.drills.history import overview, read_drill
 from gtm.control.drills.repository import DrillRepository
+from gtm.control.notify.drills import DrillResults
+from gtm.control.notify.records import NotificationCheckpoint
 from gtm.control.timeline.events import EventKind, StoredEvent, TimelineStep
 from gtm.control.timeline.storage import EVENTS
 from gtm.control.writes import transactions
@@ -36,8 +38,6 @@ from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.drill.scenarios.url_options import UrlOptions, url_probe
 from gtm.drill.scenarios.url_secrets import redact_urls
 from gtm.model.document import DrillPlanSpec
-from gtm.notify.drills import DrillResults
-from gtm.notify.records import NotificationCheckpoint
 from gtm.store import keys
 from gtm.store.protocol import Put
 from tests.support.drill_reports import drain_report

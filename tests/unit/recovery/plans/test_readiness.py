@@ -6,13 +6,13 @@ from msgspec.structs import replace
 
 from gtm.api.handlers.fleet import WhatIf, _forecast
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
+from gtm.control.notify.conditions import FleetAlertConditions, track_conditions
 from gtm.model.document import CapacityPart
 from gtm.model.hook import HookResult, HookState
 from gtm.model.ids import Position
 from gtm.model.override import Action
 from gtm.model.recovery_run import RecoveryState, RecoveryStep, move_override_id
 from gtm.model.single_active import ActiveRecord
-from gtm.notify.conditions import FleetAlertConditions, track_conditions
 from gtm.recovery.plans.readiness.evaluate import fleet_readiness
 from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER, Observer
 from gtm.recovery.plans.readiness.sites import recovery_status

@@ -1,0 +1,137 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Puts incidents into messages: their own, or those of another type that report the same cause. Pure."""
+
+from collections.abc import Iterator, Sequence
+
+from msgspec.structs import replace
+
+from gtm.control.notify.message import NotificationMessage, distinct_lines, one_line
+from gtm.model.incident import Incident, IncidentSeverity, is_about
+
+MAX_NAMES = 10
+"""The most services, and the most clusters, that a stored or sent incident names."""
+_MAX_EXPLAINED, _MAX_LISTED = 3, 10
+_FAILURES = frozenset({"cluster-lost", "cluster-out", "listener-out", "service-down", "min-validity-failing"})
+_RETURNS = frozenset({"recovering", "awaiting-failback"})
+_STILL_IN_ROTATION = {"agent-silent", "cluster-degraded", "address-failing", "impaired", "forced-up-failing"}
+ROTATION_KINDS = _FAILURES | _RETURNS | _STILL_IN_ROTATION
+"""The stages that one failure of a cluster can pass through."""
+_OPENED_BY = {
+    "cluster.failover": _FAILURES,
+    "cluster.recovered": _RETURNS,
+    "cluster.impaired": frozenset({"impaired"}),
+    "address.failed": frozenset({"address-failing", "forced-up-failing"}),
+}
+_RESOLVED_BY = {
+    "cluster.recovered": _FAILURES | _RETURNS,
+    "cluster.unimpaired": _RETURNS | {"impaired"},
+    "address.recovered": frozenset({"address-failing"}),
+}
+
+
+def bounded(incident: Incident) -> Incident:
+    """Return an incident with single lines of text and short lists, for the store and for messages."""
+    return replace(
+        incident,
+        summary=one_line(incident.summary),
+        services=incident.services[:MAX_NAMES],
+        clusters=incident.clusters[:MAX_NAMES],
+        effect=one_line(incident.effect),
+        reaction=one_line(incident.reaction),
+        next_step=one_line(incident.next_step),
+    )
+
+
+def reports_start(message: NotificationMessage, incident: Incident) -> bool:
+    """Return whether a message about a cluster, rollout or secondary reports the incident's cause."""
+    if message.type == "rollout.ended":
+        is_rollback = message.outcome == "rolled-back" and incident.kind == "rollout-rolled-back"
+        return is_rollback and incident.services == message.services
+    if message.type == "secondary.failed":
+        return _is_about_secondary(incident, message.name)
+    if incident.kind == "service-down" and incident.services[0] not in message.services:
+        return False
+    return incident.kind in _OPENED_BY.get(message.type, ()) and message.cluster in incident.clusters
+
+
+def reports_end(message: NotificationMessage, incident: Incident) -> bool:
+    """Return whether a message reports the end of an incident that is no longer in the list."""
+    if message.type == "rollout.ended":
+        return incident.kind.startswith("rollout-") and incident.services == message.services
+    if message.type == "secondary.recovered":
+        return _is_about_secondary(incident, message.name)
+    return incident.kind in _RESOLVED_BY.get(message.type, ()) and message.cluster in incident.clusters
+
+
+def are_related(first: Incident, second: Incident) -> bool:
+    """Return whether two incidents can be stages of one failure, such as a silent and a lost cluster."""
+    kinds = {first.kind, second.kind}
+    if kinds == {"service-down"} or not kinds <= ROTATION_KINDS:
+        return False
+    return not set(first.clusters).isdisjoint(second.clusters)
+
+
+def opening_message(incidents: Sequence[Incident]) -> NotificationMessage:
+    """Return the message for new incidents of one kind, still without them. The most severe comes first."""
+    return _message("incident.opened", incidents[0].severity.value.capitalize(), incidents)
+
+
+def resolution_message(
+    incidents: Sequence[Incident], related_open_incidents: Sequence[Incident]
+) -> NotificationMessage:
+    """Return the message for ended incidents of one kind.
+
+    `related_open_incidents` are open in the same clusters.
+    """
+    still_open = (f"Still open: {incident.summary}" for incident in related_open_incidents[:_MAX_EXPLAINED])
+    return replace(_message("incident.resolved", "Resolved", incidents), details=distinct_lines(still_open))
+
+
+def with_incidents(
+    message: NotificationMessage,
+    *,
+    opened: Sequence[Incident] = (),
+    resolved: Sequence[Incident] = (),
+    superseded_incidents: Sequence[Incident] = (),
+) -> NotificationMessage:
+    """Add incidents to a message, as data and as text. The superseded ones gave way to one in `opened`.
+
+    The first of `opened`, which is the most severe, becomes the summary.
+    """
+    if opened and message.type != "incident.opened":
+        prefix = "Critical: " if opened[0].severity is IncidentSeverity.CRITICAL else ""
+        more = f" (and {len(opened) - 1} more)" if len(opened) > 1 else ""
+        message = replace(message, summary=one_line(f"{prefix}{opened[0].summary}{more}"))
+    details = [
+        *message.details,
+        *_describe(opened, message.summary),
+        *(f"Incident {incident.id} has ended" for incident in resolved[:_MAX_LISTED]),
+        *(f"This replaces incident {incident.id}" for incident in superseded_incidents[:_MAX_LISTED]),
+    ]
+    return replace(
+        message,
+        details=tuple(map(one_line, details)),
+        incidents=tuple(opened),
+        resolved_incidents=(*resolved, *superseded_incidents),
+    )
+
+
+def _message(event_type: str, summary_prefix: str, incidents: Sequence[Incident]) -> NotificationMessage:
+    first = incidents[0]
+    other_count = len(incidents) - 1
+    more = f" (and {other_count} more of the kind {first.kind})" if other_count else ""
+    return NotificationMessage(type=event_type, summary=one_line(f"{summary_prefix}: {first.summary}{more}"))
+
+
+def _describe(incidents: Sequence[Incident], message_summary: str) -> Iterator[str]:
+    for index, incident in enumerate(incidents[:_MAX_LISTED]):
+        label = f"Incident {incident.id} ({incident.severity})"
+        yield label if message_summary.endswith(incident.summary) else f"{label}: {incident.summary}"
+        if index < _MAX_EXPLAINED:
+            yield from filter(None, (incident.effect, incident.reaction, incident.next_step))
+    if len(incidents) > _MAX_EXPLAINED:
+        yield f"Run `gtm status` to see all {len(incidents)}."
+
+
+def _is_about_secondary(incident: Incident, secondary_address: str) -> bool:
+    return incident.kind == "process-fault" and is_about(incident, secondary_address)
