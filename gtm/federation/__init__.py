@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""SPIFFE identities, trust bundles, mutual TLS and the built-in CA."""
+"""Fetches, parses and publishes the trust bundles that trust domains exchange.
+
+A process's own certificates are in `gtm.identity`.
+"""

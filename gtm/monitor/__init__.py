@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Health checks."""
+"""Runs health checks, and casts a witness's votes.
+
+What the results mean for traffic is decided in `gtm.health`.
+"""

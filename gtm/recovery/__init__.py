@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Recovery."""
+"""Moves single-active services to another cluster: switchovers, and the recovery plans that run them. Pure.
+
+The recovery of etcd's quorum is in `gtm.takeover`.
+"""

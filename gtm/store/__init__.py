@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""State storage: key layout, codec and fold (pure); etcd and memory stores and the follower (IO)."""
+"""Stores the state in etcd, SQLite or memory, and folds the records into a `World`.
+
+The record types are in `gtm.model`, and audited writes in `gtm.control`.
+"""

@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Generates the gateways' Envoy configuration (pure) and delivers it over xDS (IO)."""
+"""Generates the Envoy configuration of gateways and sidecars, injects sidecars, and serves xDS.
+
+It serves a plan and never decides one.
+"""

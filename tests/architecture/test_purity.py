@@ -29,7 +29,6 @@ PURE = (
         "gtm.health",
         "gtm.routing",
         "gtm.policy",
-        "gtm.policy.costs",
         "gtm.runtime.arrays",
         "gtm.forecast",
     ),

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Retry delays come from gtm.runtime.retry: no other module computes a backoff or sleeps in an error handler."""
+"""Retry delays come from gtm.runtime.retry: no other module computes a backoff or sleeps after an error."""
 
 import ast
 import re

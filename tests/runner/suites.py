@@ -39,13 +39,8 @@ def _select(job: Job, keywords: str) -> Job:
 # In each table, the longest jobs come first.
 _UNIT_JOBS = {
     # These tests mostly wait for timers, so they must start early or they leave both cores idle at the end.
-    "unit-agent-lab": [
-        "cluster-agents/tests",
-        "tests/unit/lab",
-        "tests/unit/monitor/witness",
-        "tests/unit/monitor/checks",
-    ],
-    "unit-drill-sync": [f"tests/unit/{name}" for name in ("drill", "sync", "telemetry", "federation")],
+    "unit-agent-lab": ["cluster-agents/tests", "tests/unit/lab", "tests/unit/monitor"],
+    "unit-drill-sync": [f"tests/unit/{name}" for name in ("drill", "sync", "runtime", "identity")],
     "unit": ["tests/unit"],
     "unit-dns-xds": [*(f"tests/unit/{name}" for name in ("dns", "policy", "xds", "api")), "tests/golden"],
 }
@@ -63,8 +58,8 @@ _SLOW_JOBS = {
     "agent": ["tests/integration/agent"],
     "manager": ["tests/integration/manager"],
     "integration": ["tests/integration"],
-    "recovery-publishing": [
-        f"tests/integration/{name}" for name in ("recovery", "hosted_dns", "dns_publish")
+    "takeover-publishing": [
+        f"tests/integration/{name}" for name in ("takeover", "hosted_dns", "dns_publish")
     ],
     "dashboard": ["tests/integration/dashboard"],
     "standalone": ["tests/integration/standalone"],

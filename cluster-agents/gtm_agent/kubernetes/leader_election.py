@@ -2,7 +2,7 @@
 """Leader election between the agents of one cluster, on a Kubernetes Lease.
 
 The active agent renews the Lease and labels its pod, so that a Service can select it. The heartbeat in etcd
-(gtm.monitor.witness.heartbeat_lease) fences out a second writer, so the active agent stays active while the API
+(see `heartbeat_lease`) fences out a second writer, so the active agent stays active while the API
 server is down. A standby takes the Lease after it has watched it go unrenewed on a working API server. No
 clocks of two machines are compared.
 """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Schedules the agent's probes: endpoint checks through `gtm.monitor.checks`, and a Prometheus query per service."""
+"""Schedules the agent's probes: endpoint checks, and a Prometheus query per service."""
 
 import asyncio
 import random

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Seeded rollouts with the default steps and checks, through the agents' real windows and grading.
 
-Three clusters each serve 20 requests/s. `python -m tests.unit.routing.rollout.test_simulation` prints the figures
-for docs/benchmarks.md.
+Three clusters each serve 20 requests/s. `python -m tests.unit.routing.rollout.test_simulation` prints the
+figures for docs/benchmarks.md.
 """
 
 import statistics
