@@ -76,7 +76,7 @@ def check_policy_bypasses(
                     & {name for issuer in security_for(key).jwt_issuers for name in issuer.header_names}
                 )
                 message = f"removes {', '.join(names)}, which the policies of {key} need to identify callers"
-                hint = "all requests are denied; check JWTs in policies that select istio: ingressgateway"
+                hint = "all requests are denied; set forwardOriginalToken: false instead of removing it"
                 yield Severity.WARNING, document, path, message, hint
         for path, key, destinations in _mirrors(document, host_index):
             public = any(

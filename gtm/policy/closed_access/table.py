@@ -8,6 +8,7 @@ from gtm.policy.closed_access.gateway_attachment import find_routes_without_gate
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.closed_access.residency import find_closed_failovers
 from gtm.policy.closed_access.restrictions import find_restricted_hosts, find_source_denials, find_unmet_tls
+from gtm.policy.closed_access.tokens import find_gateway_claims, find_removed_tokens
 from gtm.policy.closed_access.unlisted_ports import find_closed_pod_ports
 from gtm.policy.closed_access.unpublished import find_private_ports, find_private_routes
 from gtm.policy.translate.document_set import DocumentSet
@@ -22,6 +23,8 @@ FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = (
     find_unmet_tls,
     find_restricted_hosts,
     find_source_denials,
+    find_removed_tokens,
+    find_gateway_claims,
     find_caller_rules,
 )
 

@@ -4,6 +4,7 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
+from gtm.model.gateway_tokens import with_gateway_tokens
 from gtm.model.ids import ClusterName
 from gtm.model.persistent_map import Map
 from gtm.model.report import ServiceReport
@@ -126,7 +127,10 @@ def build_service_parts(
         local_cluster=local,
         hosts=hosts,
         jwt_policies=tuple(
-            port.security.requests for port in service.ports if port.security.requests.jwt_issuers
+            security
+            for port in service.ports
+            if (own := port.security.requests).jwt_issuers
+            for security in dict.fromkeys((own, with_gateway_tokens(own, port.security.ingress_gateway)))
         ),
         public_jwt_policies=public_jwt_policies(service),
         tcp_listeners=tuple(

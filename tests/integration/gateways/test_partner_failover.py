@@ -208,6 +208,7 @@ async def test_a_forwarded_call_keeps_its_verified_claims(fleets: Fleets) -> Non
     rule = {
         "issuer": "lab",
         "jwks": issuer.keys,
+        "forwardOriginalToken": False,
         "outputClaimToHeaders": [{"header": "user", "claim": "sub"}],
     }
     tokens = document("RequestAuthentication", json.dumps({"jwtRules": [rule]}))

@@ -121,9 +121,7 @@ def _jwt_filters(jwt_policies: Iterable[ServiceSecurity], *, is_last_hop: bool) 
         for issuer in issuers:
             provider = config.providers[issuer.provider_name]
             provider.CopyFrom(_provider(issuer))
-            provider.forward = (
-                issuer.forward_token if is_last_hop else not _ends_at_public_listener(issuer, issuers)
-            )
+            provider.forward = not _ends_at_public_listener(issuer, issuers)
             # Routes can match on claims, so Envoy must select the route again after this filter.
             provider.clear_route_cache = not is_last_hop
             if is_last_hop and issuer.public_listener_only:

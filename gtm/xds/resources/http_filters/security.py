@@ -12,6 +12,7 @@ from envoy.config.route.v3 import route_components_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
 from gtm.model.caller_checks import for_egress, for_external, for_ingress, needs_first_gateway
+from gtm.model.gateway_tokens import with_gateway_tokens, with_own_claims
 from gtm.model.ids import ServiceKey
 from gtm.model.security import ServiceSecurity
 from gtm.model.workload_identity import WorkloadTrust
@@ -68,7 +69,8 @@ def _needs_report(context: HostContext, envoy_cluster_name: str) -> bool:
 def _secure_ingress_host(
     host: route_components_pb2.VirtualHost, service: Service, port: ServicePortConfig
 ) -> None:
-    jwt_authn_rbac.apply_security(host, for_ingress(port.security.requests, service.callers.workload_trust))
+    security = with_gateway_tokens(port.security.requests, port.security.ingress_gateway)
+    jwt_authn_rbac.apply_security(host, for_ingress(security, service.callers.workload_trust))
     if port.security.accepts_plaintext:
         for route in host.routes:
             jwt_authn_rbac.allow_plaintext_callers(route, port.security.requests)
@@ -139,6 +141,7 @@ def outbound_security(
     security = _destination_security(context, destination, envoy_cluster_name)
     if context.listener is ListenerName.PUBLIC:
         gateway_security = context.port.security.ingress_gateway
+        security = with_own_claims(security, gateway_security)
         if rewrite:
             external = rewrite.for_original_request(for_external(security))
             return external.combined_with(gateway_security).for_clients()

@@ -1,0 +1,49 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Decides what the tokens of an ingress gateway's RequestAuthentication mean to a service. Pure.
+
+In every cluster, such a token is accepted and forwarded, but the service's policies do not see its claims.
+"""
+
+from dataclasses import replace
+
+from gtm.model.security import (
+    AccessPolicy,
+    AttributeMatch,
+    RequestAttribute,
+    ServiceSecurity,
+    any_of_conditions,
+    restrict_checks,
+)
+
+ISSUER_CLAIM = ("iss",)
+
+
+def with_own_claims(security: ServiceSecurity, gateway_security: ServiceSecurity) -> ServiceSecurity:
+    """Return a service's policies for the public listener, which also validates the gateway's tokens."""
+    own_issuers = {issuer.issuer for issuer in security.jwt_issuers}
+    if not own_issuers or all(issuer.issuer in own_issuers for issuer in gateway_security.jwt_issuers):
+        return security
+    is_own = any_of_conditions(
+        AttributeMatch(RequestAttribute.CLAIM, "exact", issuer, ISSUER_CLAIM)
+        for issuer in sorted(own_issuers)
+    )
+
+    def restrict(policies: tuple[AccessPolicy, ...]) -> tuple[AccessPolicy, ...]:
+        return tuple(
+            replace(policy, condition=restrict_checks(policy.condition, RequestAttribute.CLAIM, is_own))
+            for policy in policies
+        )
+
+    allow = None if security.allow is None else restrict(security.allow)
+    return replace(security, deny=restrict(security.deny), allow=allow, audit=restrict(security.audit))
+
+
+def with_gateway_tokens(security: ServiceSecurity, gateway_security: ServiceSecurity) -> ServiceSecurity:
+    """Return a service's policies for an ingress listener, which would reject an unknown issuer's token."""
+    own_rules = {issuer.provider_name for issuer in security.jwt_issuers}  # One resource can select both.
+    forwarded = [
+        replace(issuer, is_required=False, payload_header="", header_claim_pairs=())
+        for issuer in gateway_security.jwt_issuers
+        if own_rules and issuer.forward_token and issuer.provider_name not in own_rules
+    ]
+    return replace(security, jwt_issuers=(*security.jwt_issuers, *forwarded)) if forwarded else security
