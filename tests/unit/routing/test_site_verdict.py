@@ -2,6 +2,7 @@
 """The verdict on a lost site, and that whatif, doctor and recovery status all show it."""
 
 import pytest
+from msgspec.structs import replace
 
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.model.outage import MemberHealth
@@ -85,6 +86,20 @@ def test_without_a_quorum_every_node_must_reach_another_cluster():
     world = voted(checked(service(targets=TARGETS[:3])), results(NYC, passing=[FRA1, FRA2]), ["ams"])
     assert verdict(world, etcd=members(*sites)).is_plain_yes
     assert gaps(world, etcd=etcd) == [("shop/web", Cause.NO_PASSING_ALTERNATIVE, "gtm takeover nyc")]
+
+
+def test_with_an_unknown_quorum_a_service_must_also_move_if_etcd_survives():
+    """Two witnesses fail the standby. Without fra they outvote the DNS node, unless etcd is down too."""
+    witnesses = ("ams", "lon")
+    world = checked(service(targets=TARGETS[:3]), ("fra", "nyc", *witnesses))
+    for name in (f"w-{site}" for site in witnesses):
+        heartbeat = replace(world.heartbeats[name], roles=("witness",))
+        world = world.evolve(heartbeats=world.heartbeats.set(name, heartbeat))
+    world = voted(world, results(NYC, passing=[FRA1, FRA2]), witnesses)
+    gap = ("shop/web", Cause.NO_OTHER_CLUSTER, "")
+    assert gaps(world, etcd=members("fra", "nyc")) == []
+    assert gaps(world, etcd=members("fra", "nyc", "ams")) == [gap]
+    assert gaps(world, etcd=members("etcd-0", "etcd-1", "etcd-2")) == [gap]
 
 
 def test_services_with_a_capacity_and_callers_in_other_clusters_get_a_verdict():

@@ -118,6 +118,16 @@ async def test_a_deletion_and_the_edit_before_it_are_undone(fleet):
         assert fleet.port == port
 
 
+async def test_undoing_a_deletion_never_overwrites_the_recreated_resource(fleet):
+    await transactions.delete_documents(fleet.store, fleet.world, [WEB], ANN)
+    await fleet.refresh()
+    await fleet.apply(service(84))
+    with pytest.raises(GuardRefused, match="changed again since record 4: GlobalService/shop/web"):
+        await fleet.roll_back(4)
+    await fleet.refresh()
+    assert fleet.port == 84
+
+
 async def test_an_edit_is_undone_after_a_later_bulk_change_was_undone(fleet):
     await fleet.apply(service(90), *(service(80, f"other{number}") for number in range(1030)))
     await fleet.roll_back(4, transactions.Actor(name="root", reason="a mass deletion", forced=True))

@@ -158,6 +158,21 @@ def test_a_cluster_that_loses_its_pods_leaves_its_own_nodes(routing):
     assert answers(fleet(routing), {EU}, reports=no_pods) == [EU]
 
 
+@pytest.mark.parametrize("us_has_passed", [False, True])
+def test_new_readiness_moves_traffic_only_to_a_cluster_that_has_passed_a_check(us_has_passed):
+    state = fleet(SPRAY)
+    cycle = next_cycle(Cycle(), state)
+    results = results_of(state, {EU, US}, reports=agent("eu", EU, pods=1, total=2))
+    if not us_has_passed:
+        results = replace(results, gateways=results.gateways | {"us": {}})
+    before, after = (
+        plan.services[str(WEB)].client_routes()[0].weights
+        for plan in (cycle.plan, narrow_plan(cycle, results)[0])
+    )
+    assert after.keys() == {"eu", "us"}
+    assert after["us"] > before["us"] if us_has_passed else after == before
+
+
 def test_a_host_with_its_own_service_follows_too():
     state = state_of([zone(servicePerHost=True, defaultRouting=LOCAL)], us_pods=0)
     service = ServiceKey("shop", "www-example-com")
