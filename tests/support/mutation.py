@@ -53,6 +53,22 @@ _TESTS_BY_PACKAGE = {
         "routing/test_leader.py",
         "routing/test_single_active.py",
     ),
+    "gtm.routing.local_plan.": (
+        "manager/outputs/test_overlay.py",
+        "manager/outputs/test_local_answers.py",
+        "routing/test_targets.py",
+        "routing/test_target_settings.py",
+        "routing/test_leader.py",
+    ),
+    "gtm.routing.simulation.site_loss.": (
+        "routing/test_site_verdict.py",
+        "routing/test_bound_services.py",
+        "recovery/plans/test_site_loss.py",
+    ),
+    "gtm.control.writes.rollback.": (
+        "control/writes/test_rollback.py",
+        "control/writes/test_undo_requests.py",
+    ),
     "gtm.drill.evidence.": (
         "drill/evidence/test_clients.py",
         "drill/evidence/test_moves.py",
