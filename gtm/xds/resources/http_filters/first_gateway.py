@@ -35,10 +35,9 @@ _GATEWAY_INPUT = DynamicMetadataInput(
 def report_callers(host: VirtualHost, needs_report: Callable[[str], bool]) -> None:
     """Add the report to the routes and mirrors whose Envoy cluster needs it."""
     for route in host.routes:
-        for cluster, target in (
-            (route.route.cluster, route),
-            *((weighted.name, weighted) for weighted in route.route.weighted_clusters.clusters),
-        ):
+        targets: list[tuple[str, RouteOrWeightedCluster]] = [(route.route.cluster, route)]
+        targets += [(weighted.name, weighted) for weighted in route.route.weighted_clusters.clusters]
+        for cluster, target in targets:
             if cluster and needs_report(cluster):
                 if names.SERVICE_HEADER in target.request_headers_to_remove:
                     target.request_headers_to_remove.remove(names.SERVICE_HEADER)
