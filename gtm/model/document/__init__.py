@@ -35,21 +35,15 @@ from gtm.model.document.gateway_api.http_route import GRPCRoute, GrpcRouteSpec, 
 from gtm.model.document.gateway_api.reference_grant import ReferenceGrant
 from gtm.model.document.gateway_api.tcp_route import TCPRoute, TLSRoute
 from gtm.model.document.global_service import (
-    AffinityPart,
     AllDownFallback,
-    CapacityPart,
     ChangeBudgetPart,
     DelayedFailback,
     DistributePart,
-    DnsPart,
     GlobalService,
     GlobalServiceSpec,
-    LimitPart,
     PolicyPart,
     RampPart,
     Routing,
-    ServicePortPart,
-    TimeoutsPart,
 )
 from gtm.model.document.istio.destination_rule import DestinationRule, DestinationRuleSpec
 from gtm.model.document.istio.envoy_filter import EnvoyFilter, EnvoyFilterSpec
@@ -64,6 +58,14 @@ from gtm.model.document.istio.wasm_plugin import WasmPlugin
 from gtm.model.document.recovery_plan import RecoveryPlan, RecoveryPlanSpec
 from gtm.model.document.region_table import RegionPairPart, RegionTable, RegionTableSpec
 from gtm.model.document.rollout import Rollout, RolloutSpec
+from gtm.model.document.service_fields import (
+    AffinityPart,
+    CapacityPart,
+    DnsPart,
+    LimitPart,
+    ServicePortPart,
+    TimeoutsPart,
+)
 from gtm.model.document.workload_identity import WorkloadIdentity
 
 Document = (

@@ -2,13 +2,11 @@
 """Finds the settings of a GlobalService that contradict `boundTo`."""
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from gtm.model.document.global_service import GlobalServiceSpec
+from gtm.model.document.service_fields import ServiceFields
 
 
-def binding_errors(spec: "GlobalServiceSpec") -> Iterator[str]:
+def binding_errors(spec: ServiceFields) -> Iterator[str]:
     """Yield an error for each setting that needs another cluster, or that rules out the bound one."""
     cluster, routing, policy = spec.bound_to, spec.routing, spec.routing.policy
     if cluster is None:

@@ -2,15 +2,13 @@
 """Finds the settings of a GlobalService that contradict `dns.multivalue`."""
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
-if TYPE_CHECKING:
-    from gtm.model.document.global_service import GlobalServiceSpec
+from gtm.model.document.service_fields import ServiceFields
 
 IGNORES_WEIGHTS = "clients pick any address of an answer, so weights would have no effect"
 
 
-def multivalue_errors(spec: "GlobalServiceSpec") -> Iterator[str]:
+def multivalue_errors(spec: ServiceFields) -> Iterator[str]:
     """Yield an error for each setting whose promise an answer with several clusters would break."""
     if not spec.dns.multivalue:
         return

@@ -2,12 +2,9 @@
 """Finds the settings of a GlobalService that contradict `routing.singleActive`."""
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
 
 from gtm.model.document.health_check import HealthCheck
-
-if TYPE_CHECKING:
-    from gtm.model.document.global_service import GlobalServiceSpec
+from gtm.model.document.service_fields import ServiceFields
 
 _MAX_TIMEOUT_S = 10
 """A gateway starts, and takes further Envoy clusters, only after the first result of each check."""
@@ -27,7 +24,7 @@ def unsupported_by_gateways(check: HealthCheck) -> str:
     return next((name for name, is_used in features.items() if is_used), "")
 
 
-def single_active_errors(spec: "GlobalServiceSpec") -> Iterator[str]:
+def single_active_errors(spec: ServiceFields) -> Iterator[str]:
     routing = spec.routing
     if routing.single_active is None:
         return
@@ -72,7 +69,7 @@ def single_active_errors(spec: "GlobalServiceSpec") -> Iterator[str]:
             yield f"targets[{index}].check: singleActive: healthCheck must check every target"
 
 
-def _leader_errors(spec: "GlobalServiceSpec") -> Iterator[str]:
+def _leader_errors(spec: ServiceFields) -> Iterator[str]:
     unsupported = {
         "group": spec.group and "a group, whose services could follow different leaders",
         "targets": spec.targets and "targets, which clients reach without a gateway",

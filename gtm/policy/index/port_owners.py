@@ -7,7 +7,7 @@ The gateway's own listener ports are not considered.
 from collections.abc import Iterable, Mapping
 
 from gtm.model.document import GlobalService
-from gtm.model.document.global_service import ServicePortPart
+from gtm.model.document.service_fields import ServicePortPart
 from gtm.model.ids import ServiceKey
 from gtm.model.rate_limit import RateLimitListener
 

@@ -8,7 +8,7 @@ A canary may reach services without public hosts in the called service's own nam
 from collections.abc import Iterable, Iterator
 from dataclasses import replace
 
-from gtm.model.document.global_service import ServicePortPart
+from gtm.model.document.service_fields import ServicePortPart
 from gtm.model.ids import PortNumber, ServiceKey
 from gtm.model.traffic import ConnectionRule, Destination, HostRules, HttpRoutingRule, Mirror
 from gtm.policy.translate.public_ports import PublicPorts

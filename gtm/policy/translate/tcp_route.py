@@ -8,7 +8,7 @@ TLSRoutes share a service by SNI name. A VirtualService with routes for the port
 from collections.abc import Iterator, Mapping, Sequence
 
 from gtm.model.document import GlobalService, TCPRoute, TLSRoute
-from gtm.model.document.global_service import ServicePortPart
+from gtm.model.document.service_fields import ServicePortPart
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import ConnectionRule, Destination, DestinationPort, MeshRoute
 from gtm.policy.finding import Finding, Severity, undefined_destination

@@ -9,7 +9,6 @@ from dataclasses import replace
 from itertools import groupby
 
 from gtm.model.document import GlobalService, VirtualService
-from gtm.model.document.global_service import ServicePortPart
 from gtm.model.document.istio.http_route import DestinationPart
 from gtm.model.document.istio.tcp_route import (
     ConnectionDestinationPart,
@@ -17,6 +16,7 @@ from gtm.model.document.istio.tcp_route import (
     TcpRoutePart,
     TlsMatchPart,
 )
+from gtm.model.document.service_fields import ServicePortPart
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import ConnectionRule, Destination, DestinationPort, MeshRoute
 from gtm.policy.finding import Finding, Severity, undefined_destination

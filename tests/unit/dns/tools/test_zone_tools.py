@@ -13,7 +13,7 @@ from gtm.dns.tools.export_zone import rdata_text, zone_text
 from gtm.dns.tools.trace import TraceInputs, trace
 from gtm.dns.zone import parse_zone
 from gtm.model.document import DnsZone
-from gtm.model.document.global_service import TtlPart
+from gtm.model.document.dns.ttl import TtlPart
 from gtm.model.reason import Because, Reason
 from gtm.policy.finding import Severity
 from tests.conformance.grammar import random_zone
