@@ -53,7 +53,7 @@ from gtm.policy.translate.authorization import (
     selector_index_keys,
     selects_ingress_gateway,
 )
-from gtm.policy.translate.authorization_tcp import connection_security
+from gtm.policy.translate.authorization_tcp import connection_security, ingress_gateway_connection_security
 from gtm.policy.translate.egress_gateway import egress_gateway_names, remove_egress_hop
 from gtm.policy.translate.mixer_quota import MixerResources, quota_limits, read_mixer
 from gtm.policy.translate.peer_authentication import is_strict, plaintext_ports
@@ -413,12 +413,16 @@ def _build_security(
 ) -> Security:
     """Build the security policies of `single_port_service`, a copy of `document` with only one port."""
     port = single_port_service.spec.ports[0]
-    requests = connections = ingress_gateway = _NO_SECURITY
+    requests = connections = ingress_gateway = ingress_gateway_connections = _NO_SECURITY
     if port.is_http:
         ingress_gateway = ingress_gateway_security(
             single_port_service,
             fleet_settings.gateway_authorization_policies,
             fleet_settings.gateway_request_authentications,
+        )
+    else:
+        ingress_gateway_connections = ingress_gateway_connection_security(
+            single_port_service, fleet_settings.gateway_authorization_policies
         )
     # Ingress gateway policies apply to every backend. Other policies do not apply to ServiceEntry hosts.
     if not isinstance(document, ExternalHostService):
@@ -441,6 +445,7 @@ def _build_security(
         requests=requests,
         connections=connections,
         ingress_gateway=ingress_gateway,
+        ingress_gateway_connections=ingress_gateway_connections,
         accepts_plaintext=accepts_plaintext,
     )
 

@@ -5,6 +5,7 @@ from collections.abc import Callable, Iterator
 
 from gtm.policy.closed_access.caller_rules import find_caller_rules
 from gtm.policy.closed_access.gateway_attachment import find_routes_without_gateway, find_unknown_selectors
+from gtm.policy.closed_access.gateway_policies import find_restricted_connections
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.closed_access.residency import find_closed_failovers
 from gtm.policy.closed_access.restrictions import find_restricted_hosts, find_source_denials, find_unmet_tls
@@ -26,6 +27,7 @@ FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = (
     find_removed_tokens,
     find_gateway_claims,
     find_caller_rules,
+    find_restricted_connections,
 )
 
 

@@ -10,7 +10,12 @@ from collections.abc import Iterator, Sequence
 from gtm.model.document import AuthorizationPolicy, GlobalService, RequestAuthentication
 from gtm.model.document.istio.security import AccessRulePart
 from gtm.model.security import ServiceSecurity
-from gtm.policy.translate.authorization import SecurityFinding, by_target, security_of
+from gtm.policy.translate.authorization import (
+    SecurityFinding,
+    by_target,
+    ingress_gateway_security,
+    security_of,
+)
 
 _NONE: tuple[str, ...] = ()
 _HTTP_SOURCE_FIELDS = dict.fromkeys(("request_principals", "not_request_principals"), _NONE)
@@ -23,6 +28,13 @@ _HTTP_OPERATION_FIELDS = dict.fromkeys(
 def connection_security(service: GlobalService, policies: Sequence[AuthorizationPolicy]) -> ServiceSecurity:
     """Return the authorization rules for a service's connections, in the order of `policies`."""
     return security_of(service, [_for_connections(policy) for policy in policies], ())
+
+
+def ingress_gateway_connection_security(
+    service: GlobalService, policies: Sequence[AuthorizationPolicy]
+) -> ServiceSecurity:
+    """Return the extra rules for external clients' connections, from the ingress gateway's policies."""
+    return ingress_gateway_security(service, [_for_connections(policy) for policy in policies], ())
 
 
 def _for_connections(policy: AuthorizationPolicy) -> AuthorizationPolicy:

@@ -97,6 +97,8 @@ class Security:
     """The policies for TCP and TLS connections."""
     ingress_gateway: ServiceSecurity = ServiceSecurity()
     """The policies that select Istio's ingress gateway. Public clients must pass them and `requests`."""
+    ingress_gateway_connections: ServiceSecurity = ServiceSecurity()
+    """The same policies for TCP and TLS connections. Public clients must pass them and `connections`."""
     accepts_plaintext: bool = False
     """The ingress listener also accepts callers without a certificate."""
 

@@ -171,6 +171,21 @@ async def test_a_tcp_route_enforces_the_policies_of_the_dialled_and_destination_
         await gateways.assert_dropped(dialled, STRANGER)
 
 
+@pytest.mark.parametrize(("action", "source"), ONLY_FRIEND[:2])
+async def test_an_ingress_gateway_policy_applies_to_public_tcp_and_tls_ports(gateways, action, source):
+    selector = {"matchLabels": {"istio": "ingressgateway"}}
+    spec = {"selector": selector, "action": action, "rules": [{"from": [{"source": source}]}]}
+    await gateways.apply(
+        manifest("security.istio.io/v1", "AuthorizationPolicy", spec, "edge", "istio-system"),
+        tcp_route("old", "db"),
+    )
+    for dialled, server in (("db", "db"), ("old", "db"), ("broker", "broker")):
+        assert await gateways.call(dialled) == server
+        await gateways.assert_dropped(dialled, STRANGER)
+    assert await gateways.call("private", STRANGER) == "private"
+    assert await gateways.call("broker", STRANGER, listener="egress") == "broker"
+
+
 async def test_a_destination_in_another_cluster_denies_the_client_behind_an_allowed_gateway(gateways):
     await gateways.apply(
         tcp_route("old", "db"), service_policy("db", {"ipBlocks": [STRANGER]}, action="DENY")

@@ -109,6 +109,7 @@ def build_tcp_listeners(
         identity_fragments=dict(_identity_fragments(service, port, gateway_spiffe_ids)),
     )
     policies = [port.security.connections, *dict(service.destinations.connection_security).values()]
+    policies.append(port.security.ingress_gateway_connections)
     variants: dict[tuple[ServiceSecurity, ...], TcpListenerParts] = {}
 
     def parts_at(gateway: str) -> TcpListenerParts:
@@ -190,12 +191,12 @@ def _routing_chains(
             if OTHER_WORKLOADS not in dict(access.callers)
         )
     bound = {key: gateway.bind(security) for key, security in _policies_by_port(service, port).items()}
+    own = bound[service.key, port.id] = _bind_dialled_port(port, gateway)
     bound |= dict.fromkeys(denied_ports, _DENY_ALL)
     chains: list[FilterChain] = []
     for match, rule in route_matches(service, port, sni_names, is_public_listener=is_public_listener):
         destinations, security = _admitted_route((service.key, port.id), rule.destinations, bound)
         if is_public_listener:
-            own = gateway.bind(port.security.connections)
             rules = (policy for policy in security.deny if policy.name.startswith(DESTINATION_RULE_PREFIX))
             security = replace(own, deny=(*own.deny, *rules))
         filters = [
@@ -206,6 +207,15 @@ def _routing_chains(
         name = f"{_chain_label(service, port)} {len(chains)}"
         chains.append(FilterChain(name=name, filter_chain_match=match, filters=filters))
     return [*chains, *_metric_settings(service, port, WorkloadMode.CLIENT)] if chains else []
+
+
+def _bind_dialled_port(port: ServicePortConfig, gateway: FirstGateway) -> ServiceSecurity:
+    """Return the port's own policies. An external client must also pass those of the ingress gateway."""
+    own = gateway.bind(port.security.connections)
+    admitted = gateway.bind(port.security.ingress_gateway_connections).admission
+    if not gateway.is_public_listener or admitted == ALWAYS:
+        return own
+    return replace(own, deny=(AccessPolicy("ingress gateway", negate_condition(admitted)), *own.deny))
 
 
 def _metric_settings(
