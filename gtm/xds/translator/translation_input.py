@@ -104,25 +104,8 @@ def prepare_translation(
 
     `client_ranges` is the result of a file-based client map.
     """
-    gateways = (
-        previous_input.gateway_addresses
-        if previous_input and previous_input.plan.clusters == plan.clusters
-        else gateway_addresses_by_cluster(plan)
-    )
-    summary = summarize_gateways(world, previous_input.gateway_summary if previous_input else None)
-    catalog = read_catalog(
-        world,
-        previous_input.catalog if previous_input else None,
-        previous_input.reports if previous_input else {},
-        client_ranges,
-        summary,
-        plan.foreign_hosts or None,
-    )
-    gateways = (
-        previous_input.gateway_addresses
-        if previous_input and previous_input.gateway_addresses == gateways
-        else gateways
-    )
+    summary, catalog = _next_catalog(world, plan, client_ranges, previous_input)
+    gateways = _next_gateway_addresses(plan, previous_input)
     return TranslationInput(
         catalog=catalog,
         reports=world.services,
@@ -132,20 +115,55 @@ def prepare_translation(
         service_peers=_resolve_peers(catalog, plan, gateways, previous_input),
         drained_clusters=fully_drained_clusters(world, plan.plan_time),
         splits=read_subset_splits(catalog, plan, previous_input.splits if previous_input else None),
-        scopes=previous_input.scopes
-        if previous_input and previous_input.catalog is catalog
-        else FleetScopingContext(world, catalog),
-        import_resources=next_imports(
-            world,
-            previous_input.import_resources.services
-            if previous_input and previous_input.catalog is catalog
-            else {key: parts.service for key, parts in catalog.services.items()},
-            frozenset(catalog.locality_by_cluster),
-            frozenset(name for name, verdict in plan.clusters.items() if verdict.liveness is Liveness.LOST),
-            previous_input.import_resources if previous_input else Imports(),
-            catalog.forbids,
-        ),
+        scopes=_next_scopes(world, catalog, previous_input),
+        import_resources=_next_import_resources(world, catalog, plan, previous_input),
     )
+
+
+def _next_catalog(
+    world: World,
+    plan: RoutingPlan,
+    client_ranges: ClientAddressRanges | None,
+    previous: TranslationInput | None,
+) -> tuple[FleetGatewayInventory, Catalog]:
+    """Return the summary of the fleet's gateways, and the catalog that depends on it."""
+    foreign_hosts = plan.foreign_hosts or None
+    if previous is None:
+        summary = summarize_gateways(world)
+        return summary, read_catalog(world, None, {}, client_ranges, summary, foreign_hosts)
+    summary = summarize_gateways(world, previous.gateway_summary)
+    catalog = read_catalog(world, previous.catalog, previous.reports, client_ranges, summary, foreign_hosts)
+    return summary, catalog
+
+
+def _next_gateway_addresses(plan: RoutingPlan, previous: TranslationInput | None) -> GatewaysByCluster:
+    if previous is None:
+        return gateway_addresses_by_cluster(plan)
+    if previous.plan.clusters == plan.clusters:
+        return previous.gateway_addresses
+    addresses = gateway_addresses_by_cluster(plan)
+    return previous.gateway_addresses if addresses == previous.gateway_addresses else addresses
+
+
+def _next_scopes(
+    world: World, catalog: Catalog, previous: TranslationInput | None
+) -> FleetScopingContext | None:
+    if previous and previous.catalog is catalog:
+        return previous.scopes
+    return FleetScopingContext(world, catalog)
+
+
+def _next_import_resources(
+    world: World, catalog: Catalog, plan: RoutingPlan, previous: TranslationInput | None
+) -> Imports:
+    if previous and previous.catalog is catalog:
+        services = previous.import_resources.services
+    else:
+        services = {key: parts.service for key, parts in catalog.services.items()}
+    clusters = frozenset(catalog.locality_by_cluster)
+    lost = frozenset(name for name, verdict in plan.clusters.items() if verdict.liveness is Liveness.LOST)
+    previous_imports = previous.import_resources if previous else Imports()
+    return next_imports(world, services, clusters, lost, previous_imports, catalog.forbids)
 
 
 def _resolve_peers(
