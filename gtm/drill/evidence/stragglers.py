@@ -1,5 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds the name servers and clients that still use an emptied site at the end of the fault."""
+"""Finds the stragglers: name servers and clients that still use an emptied site at the end of a fault.
+
+A source is a group of clients, such as those of one locality. A site is emptied for a source if the drill's
+forecast takes all of that source's traffic away from it. An answer is stale if it still names such a site.
+
+Name servers must stop giving stale answers soon after the plan changes. Clients must leave once the last
+stale answer has expired. If the fault ends before either deadline, that check is reported as not tested.
+"""
 
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -16,6 +23,8 @@ GRACE_S = 2.0
 """The time that a name server gets to follow a new plan, and a client to replace an expired answer."""
 _LAST_SECONDS = 3.0
 """A client that uses a site this close to the end of the fault has not left it."""
+_EXPECTED_SIGHTINGS = 5
+"""Roughly how often a stale name server would name an emptied site in the answers that are examined."""
 
 _SamplesBySource = Mapping[str, Sequence[SampledRequest]]
 
@@ -36,7 +45,10 @@ def find_stragglers(
     window: FaultWindow,
     decided_s: float | None,
 ) -> Stragglers:
-    """Check each service whose name servers were asked during the fault."""
+    """Check each service whose name servers were asked during the fault.
+
+    `moves` is the forecast for each service. `decided_s` is the time from the fault to the new plan.
+    """
     found = Stragglers()
     # Frozen reports keep a dead site in DNS, and a name server that is cut off keeps its last plan.
     keeps_answers = any(isinstance(action.provider, FreezeFault | CutFault) for action in spec.method)
@@ -50,23 +62,19 @@ def find_stragglers(
         visits = {source: group for (name, source), group in all_visits.items() if name == service}
         if not any(shift.emptied and answers.keys() & shift.sources for shift in move.answers):
             continue
+        # A drain changes the plan at a known time. After a failure, only the answers show when it changed.
         changed_at = (
             window.fault_at + (decided_s or 0.0) if moves_by_plan(spec) else _first_change(move, answers)
         )
-        asked_at = {
-            sample.name_server: sample.at
-            for sample in sorted(
-                (sample for _, group in _shifted_answers(move, answers) for sample in group),
-                key=lambda sample: sample.at,
-            )
-        }
-        if changed_at is None or changed_at + GRACE_S > max(asked_at.values()):
+        last_answer_at = _last_answer_times(move, answers)
+        if changed_at is None or changed_at + GRACE_S > max(last_answer_at.values()):
             found.not_tested.append(f"The fault ended before the DNS answers for {service} had to change.")
             changed_at = window.ended_at
         else:
-            name_servers = _check_name_servers(service, move, answers, changed_at + GRACE_S)
+            due_at = changed_at + GRACE_S
+            name_servers = _check_name_servers(service, move, answers, due_at)
             found.expectations.append(name_servers)
-            if silent := [server for server, at in asked_at.items() if at < changed_at + GRACE_S]:
+            if silent := [server for server, at in last_answer_at.items() if at < due_at]:
                 found.not_tested.append(
                     f"{list_names(silent)} gave no answer for {service} after the change."
                 )
@@ -74,31 +82,39 @@ def find_stragglers(
                 found.has_stale_name_server = True
                 continue  # Its clients stay because of its answers, whatever their caches do.
         # A name server that is late, but follows in the end, delays its clients by as much.
-        last_old_at = max((sample.at for sample in _old_answers(move, answers)), default=changed_at)
-        expired_at = max(changed_at, last_old_at) + move.ttl_s + GRACE_S
+        last_stale_at = max((sample.at for sample in _stale_answers(move, answers)), default=changed_at)
+        expired_at = max(changed_at, last_stale_at) + move.ttl_s + GRACE_S
         _check_clients(found, service, move, visits, expired_at, window.ended_at)
     return found
 
 
 def _ends_partly_drained(spec: DrillPlanSpec) -> bool:
-    """A 0.5.0 manager forecasts a full drain, whatever the last phase's share is."""
+    """A partial drain empties no site, whatever the forecast says."""
     return spec.phases[-1].share < 1
 
 
-def _shifted_answers(
+def _answers_that_must_change(
     move: ServiceMove, answers: _SamplesBySource
 ) -> Iterable[tuple[SourceShift, Sequence[SampledRequest]]]:
+    """Yield the forecast and the answers of each source that has an emptied site."""
     for source, group in answers.items():
         if (shift := shift_of(move.answers, source)) and shift.emptied:
             yield shift, group
 
 
-def _old_answers(move: ServiceMove, answers: _SamplesBySource) -> Iterable[SampledRequest]:
-    for shift, group in _shifted_answers(move, answers):
+def _last_answer_times(move: ServiceMove, answers: _SamplesBySource) -> dict[str, float]:
+    """Return when each name server last answered a source that has an emptied site."""
+    samples = (sample for _, group in _answers_that_must_change(move, answers) for sample in group)
+    return {sample.name_server: sample.at for sample in sorted(samples, key=lambda sample: sample.at)}
+
+
+def _stale_answers(move: ServiceMove, answers: _SamplesBySource) -> Iterable[SampledRequest]:
+    for shift, group in _answers_that_must_change(move, answers):
         yield from (sample for sample in group if shift.emptied.intersection(sample.clusters))
 
 
 def _emptied_share(shift: SourceShift) -> float:
+    """Return the fraction of answers that named an emptied site before the fault."""
     return sum(shift.before[site] for site in shift.emptied) / 100
 
 
@@ -109,7 +125,7 @@ def _first_change(move: ServiceMove, answers: _SamplesBySource) -> float | None:
     """
     times = (
         sample.at
-        for shift, group in _shifted_answers(move, answers)
+        for shift, group in _answers_that_must_change(move, answers)
         if _emptied_share(shift) >= 1
         for sample in group
         if shift.emptied.isdisjoint(sample.clusters)
@@ -120,11 +136,12 @@ def _first_change(move: ServiceMove, answers: _SamplesBySource) -> float | None:
 def _check_name_servers(
     service: str, move: ServiceMove, answers: _SamplesBySource, due_at: float
 ) -> Expectation:
+    """Expect that none of each name server's last answers after `due_at` is stale."""
     sites_by_server: dict[str, set[str]] = {}
-    for shift, group in _shifted_answers(move, answers):
+    for shift, group in _answers_that_must_change(move, answers):
         share = _emptied_share(shift)
         # A site with a small weight is in few answers, so it takes more of them to see it.
-        needed = max(1, ceil(5 * (1 - share) / share))
+        needed = max(1, ceil(_EXPECTED_SIGHTINGS * (1 - share) / share))
         for server in {sample.name_server for sample in group}:
             last = [sample for sample in group if sample.name_server == server and sample.at >= due_at]
             if sites := {site for sample in last[-needed:] for site in sample.clusters} & shift.emptied:
@@ -147,6 +164,10 @@ def _check_clients(
     expired_at: float,
     ended_at: float,
 ) -> None:
+    """Expect that no client visits an emptied site after `expired_at`, when its cached answer has expired.
+
+    A visit is a request to an address that the client looked up in DNS.
+    """
     last_visit_at: dict[str, float] = {}
     sites: set[str] = set()
     for source, group in visits.items():
