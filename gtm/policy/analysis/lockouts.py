@@ -181,29 +181,47 @@ class PortPolicies:
         """Yield the lockout that a server's sidecar would cause by rejecting the gateways."""
         if self._trust is None or _is_closed(port.security):
             return
-        spec = port.service.spec
-        rules = self._rules.of(port.service) if spec.ports[0].protocol == "TCP" else ()
-        by_default = self._is_enforced and port.access is not None and not spec.passthrough
-        # A STRICT sidecar terminates MUTUAL too, and gtm cannot tell whether it trusts that certificate.
-        mutual_modes = ("ISTIO_MUTUAL", "MUTUAL") if port.strict_policy else ("ISTIO_MUTUAL",)
-        is_mutual = all(mode in mutual_modes if mode else by_default for mode in self._tls_modes(port, rules))
+        is_mutual = self._gateways_use_mutual_tls(port)
         if is_mutual and self._is_enforced:
             return
         policy = _policy_against_gateways(port, is_mutual=is_mutual)
-        cause = _NOT_ENFORCED if port.access and not self._is_enforced else _NO_MUTUAL_TLS
-        if by_default:  # Any other change of the mode could cut off the servers without a sidecar.
-            names = " and ".join(str(rule.key) for rule in rules)
-            fix = f"remove the TLS mode from {names} if it is DISABLE; else exclude the port from the sidecar"
-            cause = replace(cause, fix=fix)
+        if policy is None:
+            return
         # A sidecar that is added by hand has no label, but needs mutual TLS and a Sidecar resource.
-        if policy and is_mutual and inbound_ports([port.service], self._resources.sidecars, (), (), ()):
-            yield Lockout(port, policy, "spec", cause)
-        elif policy and self._meshes:
-            yield Lockout(port, policy, "spec", cause, self._mesh_clusters)
+        if is_mutual and inbound_ports([port.service], self._resources.sidecars, (), (), ()):
+            yield Lockout(port, policy, "spec", self._sidecar_cause(port))
+        elif self._meshes:
+            yield Lockout(port, policy, "spec", self._sidecar_cause(port), self._mesh_clusters)
 
-    def _tls_modes(self, port: ProtectedPort, rules: Sequence[DestinationRule]) -> Iterator[str]:
+    def _gateways_use_mutual_tls(self, port: ProtectedPort) -> bool:
+        """Return whether gateways use mutual TLS to every subset that the port routes to."""
+        # A STRICT sidecar terminates MUTUAL too, and gtm cannot tell whether it trusts that certificate.
+        mutual_modes = ("ISTIO_MUTUAL", "MUTUAL") if port.strict_policy else ("ISTIO_MUTUAL",)
+        by_default = self._is_mutual_by_default(port)
+        return all(mode in mutual_modes if mode else by_default for mode in self._tls_modes(port))
+
+    def _is_mutual_by_default(self, port: ProtectedPort) -> bool:
+        """Return whether gateways use mutual TLS where no DestinationRule sets a mode."""
+        return self._is_enforced and port.access is not None and not port.service.spec.passthrough
+
+    def _sidecar_cause(self, port: ProtectedPort) -> _Cause:
+        """Return why the server's sidecar rejects the gateways, and how to fix it."""
+        if port.access and not self._is_enforced:
+            return _NOT_ENFORCED
+        if not self._is_mutual_by_default(port):
+            return _NO_MUTUAL_TLS
+        # Any other change of the mode could cut off the servers without a sidecar.
+        names = " and ".join(str(rule.key) for rule in self._destination_rules(port))
+        fix = f"remove the TLS mode from {names} if it is DISABLE; else exclude the port from the sidecar"
+        return replace(_NO_MUTUAL_TLS, fix=fix)
+
+    def _destination_rules(self, port: ProtectedPort) -> Sequence[DestinationRule]:
+        """Return the rules that can set the port's TLS mode. Gateways add no TLS to a TLS port."""
+        return self._rules.of(port.service) if port.service.spec.ports[0].protocol == "TCP" else ()
+
+    def _tls_modes(self, port: ProtectedPort) -> Iterator[str]:
         """Yield the TLS mode of each subset that the port routes to, or '' if no rule sets one."""
-        service, key = port.service, port.service.service
+        service, key, rules = port.service, port.service.service, self._destination_rules(port)
         merged = merge_traffic_policies(service, rules)
         tls_by_subset = {subset.name: subset.policy.tls for subset in merged.subsets}
         used = []
