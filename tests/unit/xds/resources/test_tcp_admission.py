@@ -14,7 +14,7 @@ from gtm.model.security import (
     RequestAttribute,
     ServiceSecurity,
 )
-from gtm.xds.resources.listener._tcp_admission import decide, for_route, port_condition
+from gtm.xds.resources.listener._tcp_admission import FirstGateway, decide, for_route
 
 OFFICE = AttributeMatch(RequestAttribute.PEER_ADDRESS, "exact", "192.0.2.0/24")
 CLIENT = AttributeMatch(RequestAttribute.CLIENT_ADDRESS, "exact", "2001:db8::/32")
@@ -41,20 +41,21 @@ def security(**conditions_by_action):
         (security(deny=[NEVER]), ALWAYS, ALWAYS),
         (security(deny=[NEVER, ALWAYS]), NEVER, NEVER),
         (security(deny=[ALWAYS], allow=[ALWAYS]), NEVER, NEVER),
-        (security(allow=[OFFICE]), OFFICE, ALWAYS),
-        (security(allow=[CLIENT]), CLIENT, ALWAYS),
-        (security(allow=[OFFICE, CLIENT]), AnyOf((OFFICE, CLIENT)), ALWAYS),
-        (security(deny=[OFFICE, CLIENT]), Not(AnyOf((OFFICE, CLIENT))), ALWAYS),
-        (security(deny=[Not(CLIENT)]), CLIENT, ALWAYS),
-        (security(deny=[OFFICE], allow=[CLIENT]), All((Not(OFFICE), CLIENT)), ALWAYS),
+        (security(allow=[OFFICE]), OFFICE, OFFICE),
+        (security(allow=[CLIENT]), CLIENT, CLIENT),
+        (security(allow=[OFFICE, CLIENT]), AnyOf((OFFICE, CLIENT)), AnyOf((OFFICE, CLIENT))),
+        (security(deny=[OFFICE, CLIENT]), Not(AnyOf((OFFICE, CLIENT))), Not(AnyOf((OFFICE, CLIENT)))),
+        (security(deny=[Not(CLIENT)]), CLIENT, CLIENT),
+        (security(deny=[OFFICE], allow=[CLIENT]), All((Not(OFFICE), CLIENT)), All((Not(OFFICE), CLIENT))),
         (security(allow=[GATEWAY]), NEVER, ALWAYS),
-        (security(deny=[GATEWAY]), ALWAYS, ALWAYS),
+        (security(deny=[GATEWAY]), NEVER, NEVER),
         (security(deny=[Not(GATEWAY)]), NEVER, ALWAYS),
     ],
 )
-def test_a_public_listener_checks_addresses_and_a_local_one_favours_the_caller(policies, public, local):
-    assert port_condition(policies, is_public_listener=True) == public
-    assert port_condition(policies, is_public_listener=False) == local
+def test_the_first_gateway_checks_addresses_and_lends_its_identity_to_local_callers(policies, public, local):
+    for is_public_listener, expected in ((True, public), (False, local)):
+        gateway = FirstGateway(GATEWAY.match_value, None, is_public_listener)
+        assert gateway.bind(policies).admission == expected
 
 
 @pytest.mark.parametrize(
