@@ -151,7 +151,7 @@ soak-retries: setup ## Drive every retry loop through 100,000 failures in virtua
 soak-certificates: setup ## Run a lab through ten certificate lifetimes and a root rotation, under load (15 minutes)
 	@$(BIN)/python -m tests.endurance.certificates
 
-test-upgrade: setup ## Upgrade a fleet from each earlier release process by process, under load (about 8 minutes each)
+test-upgrade: setup ## Upgrade a fleet from the previous release process by process, under load (about 20 minutes)
 	@.ci/test upgrade
 
 test-install: setup ## Install gtm from the directory, a wheel and a git URL, and run each (needs PyPI and a C compiler)

@@ -15,7 +15,7 @@ from pathlib import Path
 from gtm import __version__
 from tests.architecture.tree import ROOT
 from tests.install.installation import Installation
-from tests.upgrade.release import COMMITS
+from tests.upgrade.release import COMMITS, PREVIOUS
 
 
 def directory(installation):
@@ -46,10 +46,9 @@ def git(installation):
 
 
 def _upgrade(installation, install):
-    """Replace the last release that had the old package name."""
-    old = f"git+{ROOT.as_uri()}@{COMMITS['0.4.0']}"
+    """Replace the previous release."""
+    old = f"git+{ROOT.as_uri()}@{COMMITS[PREVIOUS]}"
     installation.pip_install(old, f"{old}#subdirectory=cluster-agents")
-    _run_documented(installation, "upgrade.md", "- Run `pip uninstall")
     install(installation)
     packages = sorted(path.stem for path in installation.packages.glob("gtm*.dist-info"))
     assert packages == [f"gtm_cluster_agent-{__version__}", f"gtm_traffic_manager-{__version__}"]

@@ -5,8 +5,8 @@
 # `gitops` runs all stages, in the empty clusters of `two-sites-clusters`.
 
 gitops_work=$work/gitops
-# The fleet starts on this commit, which is release 0.7.0 by default.
-gitops_old_commit=${GTM_GITOPS_FROM:-9f761f4d} gitops_old_tag=before-upgrade
+# The fleet starts on this commit, which is the previous release by default.
+gitops_old_commit=${GTM_GITOPS_FROM:-$previous_commit} gitops_old_tag=before-upgrade
 sync_pids=()
 
 sync_site() { on "$1" apply --server-side --force-conflicts --validate=false -f "$gitops_work/${sites[$1]}.yaml"; }

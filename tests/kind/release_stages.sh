@@ -5,7 +5,6 @@
 # This registry does not exist. The nodes get the images from the release's archive.
 release_registry=registry.gtm.test/team
 release_work=$cache/release
-previous_commit=dfba9bff previous_tag=0.4.0.dev0
 
 # Runs the released program outside the checkout.
 released_gtm() (
@@ -81,8 +80,9 @@ call_host() { shop "$1" exec -i deployment/caller -c caller -- env "SERVICE_HOST
 
 # Needs no cluster.
 stage_release_build_previous() {
-    local old_commit=$previous_commit old_tag=$previous_tag
-    stage_build_old
+    mkdir -p "$cache/$previous_commit"
+    git -C "$root" archive "$previous_commit" | tar -x -C "$cache/$previous_commit"
+    build_images "$cache/$previous_commit" "$previous_tag"
 }
 
 # Needs empty clusters. Installs the previous release with its own script, program, charts and images.

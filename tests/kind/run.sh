@@ -9,7 +9,7 @@ export PATH=$here/../../.venv/bin:$work/kubernetes/bin:$PATH
 
 [ $# -gt 0 ] || set -- up names demo demo demo commands rejoin rotate-ca up \
     inject demo sidecar-{failover,policy,job,restart,outage,rotate-ca} tcp-identity bookstore uninstall purge \
-    existing-etcd install-old adopt down two-sites tie-breaker gitops down recovery cnpg-{moves,demoted} down \
+    existing-etcd down two-sites tie-breaker gitops down recovery cnpg-{moves,demoted} down \
     own-ingress release conformance down
 
 if ! docker info >/dev/null 2>&1; then

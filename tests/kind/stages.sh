@@ -11,6 +11,8 @@ export GTM_WORK=$cache/fleet XDG_STATE_HOME=$cache/state PATH=$root/.venv/bin:$c
 export TMPDIR=$cache/tmp
 mkdir -p "$TMPDIR"
 unset GTM_API GTM_IDENTITY
+# The upgrades start from the previous release.
+previous_commit=b461dc9bc previous_tag=0.8.0.dev0
 # Only `inject` and `bookstore-fleet` add sidecars, so that the other stages test a fleet without them.
 export GTM_INJECT=false
 # The nodes from images.sh reach no registry. They have a recent CoreDNS under kubeadm's image name.
@@ -43,7 +45,6 @@ fi
 # shellcheck source=../../tests/kind/own_ingress_stages.sh
 . "$root/tests/kind/own_ingress_stages.sh"
 
-old_commit=3fc537d8 old_tag=0.1.0
 eu_nodes="docker ps --quiet --all --filter name=^gtm-eu-"
 background_pid="" is_paused=false diagnose=true
 
@@ -258,43 +259,6 @@ stage_existing_etcd() {
     for index in 0 1; do
         wait_for "${sites[index]} to be empty" only_left "$index" nothing
         wait_for "the namespace's deletion to end" prints 'NotFound|Active' on "$index" get namespace gtm
-    done
-}
-
-base_image() { sed -n 's/^ARG PYTHON=//p' "$1/deploy/docker/agent.Dockerfile"; }
-
-stage_build_old() {
-    mkdir -p "$cache/$old_commit"
-    git -C "$root" archive "$old_commit" | tar -x -C "$cache/$old_commit"
-    # In the engine of images.sh, old releases get Debian's Python 3.11. Their DNS server does not start on conda's Python.
-    if docker image inspect gtm.test/debian:12 >/dev/null 2>&1; then
-        docker tag gtm.test/debian:12 "$(base_image "$cache/$old_commit")"
-    fi
-    build_images "$cache/$old_commit" "$old_tag"
-}
-
-# Installs the old release in empty clusters, with its own script, program, charts and images.
-stage_install_old() {
-    local old=$cache/$old_commit cpu=resources.requests.cpu=100m policy=service.externalTrafficPolicy=Cluster
-    stage_build_old
-    load_images "$old_tag"
-    cp "$here/application.yaml" "$old/multicluster-kind/"
-    rm -rf "$work/operator"
-    assign_addresses 0 1 2 &
-    PYTHONPATH=$old GTM_TAG=$old_tag "$old/multicluster-kind/install.sh" --kubeconfig "${configs[@]}" \
-        --manager-set "manager.replicas=1,manager.$cpu,dns.replicas=1,dns.workers=1,dns.$cpu,dns.$policy" \
-        --agent-set "gateway.replicas=1,gateway.autoscaling.enabled=false,gateway.$cpu,gateway.$policy"
-    # The script declares two replicas as witnesses, whatever the values say.
-    PYTHONPATH=$old fleet 0 delete Witness {eu,us,ap}-gtm-{manager,dns}-1 --force --reason "one replica"
-    wait_for_local_traffic 0 1 2
-}
-
-stage_adopt() {
-    local index workloads
-    with_east_west_load apply_fleet 0 1 2
-    for index in 0 1 2; do
-        workloads=$(on "$index" get statefulsets,deployments,cronjobs -o wide)
-        [[ $workloads != *":$old_tag"* && $workloads = *cronjob* ]] || fail "${sites[index]} is not upgraded: $workloads"
     done
 }
 

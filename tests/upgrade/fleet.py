@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A fleet that starts on an earlier release, and whose processes can be restarted on another release."""
+"""A fleet that starts on the previous release, and whose processes can be restarted on another release."""
 
 import asyncio
 import json
@@ -156,16 +156,13 @@ class Fleet:
         """Use the old CLI to write resources, overrides, a drill report and their audit records."""
         old = self.old
         await self.gtm(old, "apply", "-f", HERE / "resources.yaml", "--reason", "add resources")
-        if old.is_at_least("0.3.0"):
-            await self.gtm(old, "apply", "-f", HERE / "resources-0.3.0.yaml", "--reason", "allow transfers")
+        await self.gtm(old, "apply", "-f", HERE / "resources-0.3.0.yaml", "--reason", "allow transfers")
         await self.settle(ramps=True)
         await self.gtm(old, "drill", "run", "drain-ap", "--reason", "rehearsal", "--yes")
-        if old.is_at_least("0.2.0"):
-            await self._start_rollout_and_seed_demand()
-        if old.is_at_least("0.4.0"):
-            backends = {site: self.clusters[site]["backends"][0] for site in ("eu", "us")}
-            endpoints = {site: (each["addresses"][0], each["port"]) for site, each in backends.items()}
-            await self.open_database("db", endpoints)
+        await self._start_rollout_and_seed_demand()
+        backends = {site: self.clusters[site]["backends"][0] for site in ("eu", "us")}
+        endpoints = {site: (each["addresses"][0], each["port"]) for site, each in backends.items()}
+        await self.open_database("db", endpoints)
         await self.gtm(
             old, "drain", "eu", "--service", "shop/web", "--step", "100%", "--reason", "bad release"
         )
@@ -255,10 +252,9 @@ async def old_fleet(directory: Path, old: Release, drain_time_s: int = 0) -> Asy
     await old.python("-m", "gtm.native.build")
     await old.gtm("dns", "keys", "generate", SIGNED_ZONE, "--keys", keys, "--split")
     async with notification_settings(directory) as notifications:
-        settings = notifications if old.is_at_least("0.2.0") else {}
         with log.open("wb") as stderr:
             driver = await old.start(
-                *(SCRIPTS / "old_lab.py", directory / "lab", keys, json.dumps(settings), drain_time_s),
+                *(SCRIPTS / "old_lab.py", directory / "lab", keys, json.dumps(notifications), drain_time_s),
                 stderr=stderr,
                 UPGRADE_IMPORT_LOG=str(directory / "imports.log"),
             )

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Writes the fixtures of a release: `python -m tests.upgrade.make_fixtures DIRECTORY [RELEASE]`.
+"""Writes the fixtures of the previous release: `python -m tests.upgrade.make_fixtures DIRECTORY`.
 
 Processes of that release write every file. This script only starts them and copies the results.
 """
@@ -29,6 +29,7 @@ QUESTIONS = (
     "www.signed.example.com AAAA",
     "signed.example.com MX",
     "signed.example.com DNSKEY",
+    "transferred.example.com SOA",
 )
 SURVIVORS = ("manager-1", "dns-1", "agent-eu")
 TRANSIENT = shutil.ignore_patterns("*.sock", "*.pid", "*.new", "*.next")
@@ -59,8 +60,7 @@ async def copy_keys(fleet: Fleet, target: Path) -> dict:
 async def dns_answers(fleet: Fleet) -> dict[str, list[str]]:
     host, port = fleet.nodes["dns-1"]["dns"].split(":")
     answers = {}
-    serial = ["transferred.example.com SOA"] if fleet.old.is_at_least("0.3.0") else []
-    for question in (*QUESTIONS, *serial):
+    for question in QUESTIONS:
         query = dns.message.make_query(*question.split())
         response = await dns.asyncquery.tcp(query, host, timeout=60, port=int(port))
         answers[question] = sorted(record.to_text() for records in response.answer for record in records)
@@ -99,15 +99,12 @@ async def large_change(fleet: Fleet) -> dict[str, str]:
 
 async def copy_fleet(fleet: Fleet, target: Path) -> dict:
     """Write the fixtures of a fleet, and return the release's own output for them."""
-    if fleet.old.is_at_least("0.8.0"):
-        await fleet.undo_a_synced_change()
+    await fleet.undo_a_synced_change()
     async with Load(fleet).running():
         expected, _ = await asyncio.gather(copy_keys(fleet, target), fleet.write_history())
         await fleet.settle(ramps=True)
-        if fleet.old.is_at_least("0.2.0"):
-            await wait_for_records(fleet, "/signals/", "/load/", "notifications/cursors/")
-        if fleet.old.is_at_least("0.3.0"):
-            await wait_for_records(fleet, "timeline/head", "timeline/events/")
+        await wait_for_records(fleet, "/signals/", "/load/", "notifications/cursors/")
+        await wait_for_records(fleet, "timeline/head", "timeline/events/")
         expected["answers"] = await dns_answers(fleet)
         commands = ("get", "audit", "drill history", "override list")
         runs = await asyncio.gather(*(fleet.gtm(fleet.old, *each.split(), "-o", "json") for each in commands))
@@ -117,9 +114,8 @@ async def copy_fleet(fleet: Fleet, target: Path) -> dict:
         for name in SURVIVORS:
             shutil.copytree(fleet.data / "state" / name, target / "state" / name, ignore=TRANSIENT)
     write_json(target / "expected.json", expected)
-    if fleet.old.is_at_least("0.2.0"):
-        write_json(target / "large_change.json", await large_change(fleet))
-        expected["demand"] = await copy_demand(fleet, target)
+    write_json(target / "large_change.json", await large_change(fleet))
+    expected["demand"] = await copy_demand(fleet, target)
     return expected
 
 
@@ -185,19 +181,16 @@ async def main(target: Path, old: Release) -> None:
     with tempfile.TemporaryDirectory() as directory:
         async with old_fleet(Path(directory), old) as fleet:
             write_json(target / "expected.json", await copy_fleet(fleet, target))
-    if old.is_at_least("0.2.0"):
-        with tempfile.TemporaryDirectory() as directory:
-            await copy_standalone(old, Path(directory), target / "standalone")
-    if old.is_at_least("0.3.0"):
-        await copy_installation(old, target / "installation")
-    if old.is_at_least("0.4.0"):
-        await copy_tie_breaker(old, target / "tie-breaker")
-        with tempfile.TemporaryDirectory() as directory:
-            async with old_fleet(Path(directory), old) as fleet:
-                await copy_takeover(fleet, target / "takeover")
+    with tempfile.TemporaryDirectory() as directory:
+        await copy_standalone(old, Path(directory), target / "standalone")
+    await copy_installation(old, target / "installation")
+    await copy_tie_breaker(old, target / "tie-breaker")
+    with tempfile.TemporaryDirectory() as directory:
+        async with old_fleet(Path(directory), old) as fleet:
+            await copy_takeover(fleet, target / "takeover")
 
 
 if __name__ == "__main__":
     output = Path(sys.argv[1]).resolve()
     output.mkdir(parents=True)
-    asyncio.run(main(output, old_release(*sys.argv[2:])))
+    asyncio.run(main(output, old_release()))

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Runs the source of an earlier release, or of this checkout, in the current virtual environment."""
+"""Runs the source of the previous release, or of this checkout, in the current virtual environment."""
 
 import asyncio
 import json
@@ -51,11 +51,6 @@ class Release:
             "PYTHONSAFEPATH": "1",  # Otherwise `python -m` prefers the checkout in the working directory.
         }
 
-    def is_at_least(self, name: str) -> bool:
-        """Return whether this is the named release or a later one."""
-        names = [*COMMITS, CURRENT.name]
-        return names.index(self.name) >= names.index(name)
-
     async def start(self, *arguments, stderr=subprocess.PIPE, **environment) -> asyncio.subprocess.Process:
         """Start Python with pipes, and without the caller's gtm settings."""
         inherited = {name: value for name, value in os.environ.items() if not name.startswith("GTM_")}
@@ -88,7 +83,7 @@ def saved_records(state_dir: Path) -> dict[str, str]:
     return body["records"] | body.get("optional_records", {}) | body.get("host_owner_records", {})
 
 
-def old_release(name: str = "0.1.0") -> Release:
+def old_release(name: str = PREVIOUS) -> Release:
     """Return a release. The first call extracts it from the git history into `.cache`."""
     target = ROOT / ".cache" / f"release-{COMMITS[name]}"
     if not target.exists():

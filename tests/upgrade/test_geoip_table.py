@@ -31,7 +31,7 @@ def test_the_table_of_0_6_0_keeps_clients_in_their_areas_until_the_file_is_read_
     assert BackgroundGeography(state_dir).is_provisional(spec)
 
 
-async def test_0_6_0_puts_the_clients_of_sub_areas_in_their_areas(tmp_path):
+async def test_the_previous_release_reads_the_saved_table(tmp_path):
     path = write_city_file(tmp_path, [(53.35, -6.26), (48.86, 2.35)])
     spec = regional_world(NEARBY_REGIONS).client_map().spec
     rules = LocationRules.of(spec)
@@ -42,5 +42,6 @@ async def test_0_6_0_puts_the_clients_of_sub_areas_in_their_areas(tmp_path):
     near = ["british-isles-near-eu-west-1", "western-europe-near-eu-west-3", "unlocated"]
     assert localities_in(tmp_path, spec) == near
     assert not BackgroundGeography(tmp_path).is_provisional(spec)
-    ran = await old_release("0.6.0").python(SCRIPTS / "geoip_table.py", tmp_path, path, *CLIENTS)
-    assert json.loads(ran.out) == AREAS
+    spec_json = spec.model_dump_json(by_alias=True, exclude_none=True)
+    ran = await old_release().python(SCRIPTS / "geoip_table.py", tmp_path, spec_json, *CLIENTS)
+    assert json.loads(ran.out) == AREAS  # The sub-areas come from the sites, which the spec does not hold.

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Old releases reject unknown fields, so a resource that uses no new field must be stored without any."""
+"""The previous release rejects unknown fields, so a resource that uses no new field is stored without any."""
 
 import json
 import re
@@ -8,9 +8,9 @@ import pytest
 
 from gtm.model.document import KINDS
 from gtm.store import codec
-from tests.upgrade.release import COMMITS, CURRENT, FIXTURES, HERE, SCRIPTS, Release, old_release
+from tests.upgrade.release import CURRENT, FIXTURES, HERE, SCRIPTS, Release, old_release
 
-pytestmark = [pytest.mark.integration, pytest.mark.parametrize("release", COMMITS)]
+pytestmark = pytest.mark.integration
 
 
 async def call(release: Release, **arguments) -> list:
@@ -18,22 +18,18 @@ async def call(release: Release, **arguments) -> list:
     return (await release.python(SCRIPTS / "codec.py", stdin=json.dumps(list(arguments.items())))).json()
 
 
-def stored_records(release: str) -> list[tuple[str, str]]:
-    """Return the etcd records in the fixtures of a release and of all earlier releases."""
-    names = list(COMMITS)
-    paths = [
-        path for name in names[: names.index(release) + 1] for path in (FIXTURES / name).rglob("etcd.json")
-    ]
+def stored_records() -> list[tuple[str, str]]:
+    """Return the etcd records in the fixtures of every release."""
+    paths = sorted(FIXTURES.rglob("etcd.json"))
     return [record for path in paths for record in json.loads(path.read_text()).items()]
 
 
-async def test_an_old_release_reads_the_records_that_this_release_writes(release):
-    old, stored = old_release(release), stored_records(release)
+async def test_the_previous_release_reads_the_records_that_this_release_writes():
+    old, stored = old_release(), stored_records()
     pages = (path.read_text() for path in sorted((old.root / "docs").rglob("*.md")))
     manifests = [block for page in pages for block in re.findall(r"```yaml\n(.*?)```", page, re.DOTALL)]
     manifests.append((HERE / "resources.yaml").read_text())
-    if old.is_at_least("0.2.0"):
-        manifests.append((HERE / "resources-0.2.0.yaml").read_text())
+    manifests.append((HERE / "resources-0.2.0.yaml").read_text())
     (written,) = await call(CURRENT, encode=manifests)
     records = [record for each in written for record in each.items()]
     # A backup, a rollback and a state file write stored resources again.
@@ -54,9 +50,9 @@ async def test_an_old_release_reads_the_records_that_this_release_writes(release
     assert len({key.split("/")[1] for each in written for key in each}) >= 14
 
 
-async def test_every_old_field_remains_and_no_new_field_is_stored_by_default(release):
+async def test_every_old_field_remains_and_no_new_field_is_stored_by_default():
     """Covers the kinds and nested fields that no example uses."""
-    (old,) = await call(old_release(release), fields=None)
+    (old,) = await call(old_release(), fields=None)
     (current,) = await call(CURRENT, fields=None)
     assert old["GlobalService.spec.timeouts.idle"]
     assert old.keys() <= current.keys()

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A run that 0.5.0 left unfinished continues after an upgrade, and 0.5.0 reads this release's runs."""
+"""A run that 0.5.0 left unfinished continues after an upgrade, and the previous release reads new runs."""
 
 import json
 
@@ -55,11 +55,11 @@ def test_a_stopped_run_can_be_aborted():
 
 
 @pytest.mark.integration
-async def test_the_old_release_reads_a_run_with_every_new_field():
+async def test_the_previous_release_reads_a_run_with_every_optional_field():
     sim = Simulator(prints_roles=True, steps=[SWITCHOVER, SECOND_SWITCHOVER])
     sim.switch_over_without_promoting("us")
     sim.take_over()
     value = codec.encode(sim.submit(to="us", fenced=("eu",))).decode()
     assert all(f'"{name}"' in value for name in ("purpose", "role", "read_only", "is_record_outdated"))
     calls = json.dumps([("decode", [("recoveries/shop/shop", value)])])
-    assert (await old_release("0.5.0").python(SCRIPTS / "codec.py", stdin=calls)).json() == [[]]
+    assert (await old_release().python(SCRIPTS / "codec.py", stdin=calls)).json() == [[]]

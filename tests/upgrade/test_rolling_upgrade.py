@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Follows docs/operations/upgrade.md on a fleet of each earlier release, under load."""
+"""Follows docs/operations/upgrade.md on a fleet of the previous release, under load."""
 
 import asyncio
 import contextlib
@@ -16,16 +16,15 @@ from gtm.control.writes.audit_log import check_chain
 from tests.support.ports import free_port
 from tests.upgrade.fleet import SIGNED_ZONE, Fleet, old_fleet, wait_until_empty, zone_manifest
 from tests.upgrade.load import Load
-from tests.upgrade.release import COMMITS, CURRENT, Release, old_release
+from tests.upgrade.release import CURRENT, Release, old_release
 
 pytestmark = [pytest.mark.faults, pytest.mark.integration, pytest.mark.timeout(1200)]
 
 TCP_LISTEN = "0A"
 
 
-@pytest.mark.parametrize("release", COMMITS)
-async def test_a_fleet_upgrades_and_rolls_back_without_a_failed_request(tmp_path, release):
-    async with old_fleet(tmp_path, old_release(release)) as fleet:
+async def test_a_fleet_upgrades_and_rolls_back_without_a_failed_request(tmp_path):
+    async with old_fleet(tmp_path, old_release()) as fleet:
         load = Load(fleet)
         async with load.running():
             await fleet.write_history()
@@ -44,9 +43,8 @@ async def test_a_fleet_upgrades_and_rolls_back_without_a_failed_request(tmp_path
             await upgrade_gateways(fleet, load)
             assert not [key for key in await fleet.records() if key.startswith("bulk/")]
 
-            if fleet.old.is_at_least("0.2.0"):
-                load.stage = "notification"
-                await cause_a_notification(fleet)
+            load.stage = "notification"
+            await cause_a_notification(fleet)
 
             load.stage = "bulk change"
             await apply_and_undo_a_bulk_change(fleet)
@@ -225,8 +223,6 @@ async def upgrade_gateways(fleet: Fleet, load: Load) -> None:
 
 async def upgrade_gateway(fleet: Fleet, load: Load, cluster: dict, gateway: dict) -> None:
     name = gateway["name"]
-    listeners = await admin(fleet, name, "config_dump?resource=dynamic_listeners")
-    assert ("internal_listener" in listeners) == fleet.old.is_at_least("0.2.0")
     await restart_gateway(fleet, load, gateway, await new_bootstrap(fleet, cluster, gateway))
     assert "internal_listener" in await admin(fleet, name, "config_dump?resource=dynamic_listeners")
 
@@ -324,8 +320,7 @@ async def check_data(fleet: Fleet, before: dict[str, str]) -> None:
     assert (
         check_chain([(key, value.encode()) for key, value in after.items() if key.startswith("audit/")]) == []
     )
-    if fleet.old.is_at_least("0.2.0"):
-        check_rollout_and_notifications(before, after)
+    check_rollout_and_notifications(before, after)
     for manager in fleet.managers:
         history = await fleet.get(manager, "drills")
         assert (len(history["drills"]), history["faults"]) == (1, [])

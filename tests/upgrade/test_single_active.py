@@ -5,17 +5,16 @@ import pytest
 
 from tests.upgrade.database import Database
 from tests.upgrade.fleet import old_fleet, wait_until_empty
-from tests.upgrade.release import COMMITS, CURRENT, old_release
+from tests.upgrade.release import CURRENT, old_release
 from tests.upgrade.test_rolling_upgrade import check_imports, check_no_nack, restart, stats
 
 pytestmark = [pytest.mark.faults, pytest.mark.integration, pytest.mark.timeout(1200)]
 
 
-@pytest.mark.parametrize("release", list(COMMITS)[3:])
-async def test_an_upgrade_keeps_one_writer_and_a_switchover_cuts_older_sessions(tmp_path, release):
+async def test_an_upgrade_keeps_one_writer_and_a_switchover_cuts_older_sessions(tmp_path):
     # With the lab's short drain time, a listener update would end the old sessions before the switchover.
     async with (
-        old_fleet(tmp_path, old_release(release), drain_time_s=1200) as fleet,
+        old_fleet(tmp_path, old_release(), drain_time_s=1200) as fleet,
         Database(fleet, "moving").running(has_leader_check=True) as moving,
         Database(fleet, "staying").running() as staying,
     ):
@@ -50,7 +49,7 @@ async def test_an_upgrade_keeps_one_writer_and_a_switchover_cuts_older_sessions(
 
 async def test_an_upgrade_in_mixed_order_drains_no_tcp_session(tmp_path):
     async with (
-        old_fleet(tmp_path, old_release("0.5.0"), drain_time_s=1) as fleet,
+        old_fleet(tmp_path, old_release(), drain_time_s=1) as fleet,
         Database(fleet, "db").running() as database,
     ):
         old_sessions = set(database.sessions)

@@ -10,9 +10,8 @@ import pytest
 import yaml
 
 from tests.integration.deploy.test_charts import AGENT, EXTRA_PORTS, SPIRE, SPREAD
-from tests.support.helm import helm, parse, render
+from tests.support.helm import render
 from tests.support.kubernetes import needs
-from tests.upgrade.release import old_release
 
 pytestmark = [
     pytest.mark.integration,
@@ -100,8 +99,20 @@ async def test_server_side_apply_leaves_no_drift(plane, chart, values):
     assert not found, "\n".join(found)
 
 
-async def test_the_check_finds_the_drift_of_release_0_7(plane):
-    chart = old_release("0.7.0").root / "deploy/helm/gtm-cluster-agent"
-    objects = parse(await helm("template", "drift", str(chart), "--namespace=gtm", values=AGENT))
+def without_defaults(value):
+    """Omit three fields that the API server fills in, each inside an atomic list or map."""
+    if isinstance(value, list):
+        return [without_defaults(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    defaults = [("volumeMode", "Filesystem"), ("protocol", "TCP")]
+    if "fieldPath" in value:
+        defaults.append(("apiVersion", "v1"))
+    return {key: without_defaults(item) for key, item in value.items() if (key, item) not in defaults}
+
+
+async def test_the_check_finds_omitted_defaults(plane):
+    objects = await render("gtm-cluster-agent", AGENT, "drift", f"--kube-version={await plane.version()}")
+    objects = [without_defaults(item) for item in objects]
     found = "\n".join(await drift_after_apply(plane, objects))
     assert all(f"f:{field}: " in found for field in ("volumeClaimTemplates", "fieldRef", "ingress")), found

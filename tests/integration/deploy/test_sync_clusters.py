@@ -4,7 +4,6 @@
 import asyncio
 import json
 from contextlib import asynccontextmanager
-from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -14,15 +13,13 @@ import pytest_asyncio
 from gtm.model.errors import StaleWrite
 from gtm.sync.controller import SyncController
 from gtm.sync.kubernetes_client import open_cluster
-from gtm.sync.reconcile import ADOPT, key_of, source_of
+from gtm.sync.reconcile import key_of, source_of
 from gtm.sync.writer import ResourceWriter
 from tests.integration.deploy.test_rollout_sync import service_account_kubeconfig
 from tests.integration.kubernetes.gateway_api import GROUP, definition
 from tests.integration.manager.stage import open_stage, running
-from tests.support.command import interrupt
 from tests.support.kubernetes import ControlPlane, needs
 from tests.support.waiting import until_answered
-from tests.upgrade.release import old_release
 
 pytestmark = [
     pytest.mark.integration,
@@ -103,10 +100,6 @@ async def until_stored(fleet, name, *source_and_weight):
     await until_answered(matches, pause_s=0.2)
 
 
-async def was_written_by_us(fleet, resource):
-    return any(row["why"] == "sync in us" and resource in str(row) for row in await fleet.api.get("audit"))
-
-
 async def test_a_route_outlives_its_first_cluster_and_is_deleted_with_its_last_copy(fleet):
     target = "httproute/shared"
     async with syncing(fleet, "us"):
@@ -160,29 +153,3 @@ async def test_a_write_fails_only_if_its_own_resource_changed_meanwhile(fleet):
         await writer.delete([key_of(route("raced"))])
     await fleet.api.post("documents", {"text": json.dumps(route("third"))})
     assert await writer.apply([route("unrelated")]) == ["HTTPRoute/shop/unrelated"]
-
-
-async def test_a_sync_process_of_0_3_0_is_not_overwritten_repeatedly(fleet):
-    adopt = {ADOPT: "true"}
-    await fleet.eu.apply(route("mixed", **adopt))
-    old = await old_release("0.3.0").start(
-        *("-m", "gtm.cli.app", "sync", "--source=eu", f"--kubeconfig={fleet.kubeconfigs['eu']}"),
-        GTM_API=fleet.node.api,
-        GTM_IDENTITY=str(fleet.stage.pki.operator().directory),
-    )
-    try:
-        await until_stored(fleet, "mixed", ("eu", 1))
-        before = await fleet.api.get("documents", name="mixed")
-        await fleet.us.apply(route("mixed"))
-        async with syncing(fleet, "us"):
-            await until_reasons(fleet.us, "httproute/mixed", ACCEPTED)
-            assert await fleet.api.get("documents", name="mixed") == before
-            await fleet.us.apply(route("mixed", 2, **adopt))
-            await until_answered(partial(was_written_by_us, fleet, "HTTPRoute/shop/mixed"), pause_s=0.2)
-            await fleet.eu.apply(route("mixed", 3, **adopt))
-            await until_stored(fleet, "mixed", ("eu", 3))
-            await fleet.us.apply(route("mixed", 4, **adopt))
-            await until_reasons(fleet.us, "httproute/mixed", CONFLICT)
-    finally:
-        await interrupt(old)
-        await fleet.eu.kubectl("delete", "httproute/mixed", "--namespace=shop")

@@ -26,8 +26,8 @@ pytestmark = [
 ]
 
 
-async def test_both_sites_take_over_in_turn_with_the_charts_of_0_4_and_no_registry(test_fleet):
-    async with _synced(test_fleet, old_release("0.4.0")) as fleet:
+async def test_both_sites_take_over_in_turn_with_the_previous_charts_and_no_registry(test_fleet):
+    async with _synced(test_fleet, old_release()) as fleet:
         eu, us = fleet.nodes.values()
         eu.has_registry = us.has_registry = False
         await eu.lose()

@@ -126,7 +126,7 @@ async def own_crds(test_fleet):
 
 
 @pytest.mark.usefixtures("own_crds")
-async def test_an_upgrade_from_the_files_of_0_7_prunes_no_crd(test_fleet, tmp_path):
+async def test_an_upgrade_from_the_previous_files_prunes_no_crd(test_fleet, tmp_path):
     path = test_fleet.write(["eu"], values={"manager": {"documents": {"enabled": True}}})
     fleet, directory = load_fleet_file(path), tmp_path / "rendered"
     (cluster,) = cluster_clients(fleet)
@@ -146,7 +146,7 @@ async def test_an_upgrade_from_the_files_of_0_7_prunes_no_crd(test_fleet, tmp_pa
     await render_fleet(fleet, tmp_path / "services", print)
     await sync(cluster, tmp_path / "services")
     await test_fleet.assign_addresses(["eu"])
-    await old_release("0.7.0").gtm("fleet", "apply", f"--file={path}", f"--render={directory}")
+    await old_release().gtm("fleet", "apply", f"--file={path}", f"--render={directory}")
     old = await read_sources(cluster, directory)
     await render_fleet(fleet, directory, print)
     new = await read_sources(cluster, directory)
@@ -154,14 +154,12 @@ async def test_an_upgrade_from_the_files_of_0_7_prunes_no_crd(test_fleet, tmp_pa
     assert sorted(names) == sorted(crd_names(crd_manifests(with_gtm_kinds=True)))
 
     live = {}
-    for source in old:  # The charts come last, so that their copies remove the protection.
+    for source in old:
         live |= await apply(old[source], source)
     crds = [live["CustomResourceDefinition", name] for name in crd_names(old["manifests"])]
-    assert not any(map(is_protected, crds))
-    for crd in crds:  # A source prunes the unprotected objects that it no longer holds.
+    assert all(map(is_protected, crds))
+    for crd in crds:  # No CRD moves to another source.
         assert crd["metadata"]["name"] in crd_names(new[crd["metadata"]["annotations"]["source"]])
-    # If the manifests come last, or with Flux, the live CRDs are the protected copies.
-    assert all(map(is_protected, (await apply(old["manifests"], "manifests")).values()))
 
     for source in new:  # The API server would reject a change to a StatefulSet's volumeClaimTemplates.
         live |= await apply(new[source], source)

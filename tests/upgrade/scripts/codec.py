@@ -1,8 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Calls the resource codec of whichever release runs this script. Input and output are JSON.
-
-The imports must keep the names of release 0.1.0.
-"""
+"""Calls the resource codec of whichever release runs this script. Input and output are JSON."""
 
 import json
 import sys

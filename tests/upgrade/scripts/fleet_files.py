@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Prints what a release stores outside etcd: the installer's files and Secrets, and provider leases.
 
-The argument is a fleet file. The imports must keep the names of release 0.3.0.
+The argument is a fleet file.
 """
 
 import json

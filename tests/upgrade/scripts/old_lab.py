@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Starts the lab of an earlier release and restarts its processes on request.
+"""Starts the lab of the previous release and restarts its processes on request.
 
-This script runs on the source of every release, so its imports must keep the names of 0.1.0. The release
-writes the settings, identities, etcd roles and Envoy bootstraps. The arguments are the lab's directory, the
-DNSSEC keys, further settings for the managers as JSON, and Envoy's drain time in seconds (0 keeps the lab's).
+The release writes the settings, identities, etcd roles and Envoy bootstraps. The arguments are the lab's
+directory, the DNSSEC keys, further settings for the managers as JSON, and Envoy's drain time in seconds (0
+keeps the lab's).
 
 The first output line describes the lab. Each input line is `[name, null]` to stop a process, or
 `[name, environment]` to start it again. Each response lists the PIDs by name, including workers. The end of
@@ -20,7 +20,7 @@ from pathlib import Path
 import structlog
 import yaml
 
-from gtm.federation.authority import Authority
+from gtm.federation.ca.authority import Authority
 from gtm.lab import lab as lab_module
 from gtm.lab import process
 
@@ -67,8 +67,8 @@ class Lab(lab_module.Lab):
         return {name: process.marked_pids(self._token, name) for name in self.processes.specs}
 
 
-def with_first_names(fields):
-    """Also name the topology's fields as 0.1.0 did, without the suffixes that 0.3.0 added."""
+def with_short_names(fields):
+    """Also name the topology's fields without their suffixes, such as `egress` for `egress_port`."""
     return {re.sub("_(address|port|members)$", "", name): value for name, value in fields} | dict(fields)
 
 
@@ -84,7 +84,7 @@ async def main():
     async with lab:
         respond(
             {
-                "topology": asdict(lab.topology, dict_factory=with_first_names),
+                "topology": asdict(lab.topology, dict_factory=with_short_names),
                 "data": lab.folder.data,
                 "pids": lab.pids(),
             }

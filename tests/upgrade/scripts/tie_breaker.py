@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Writes the files of a tie-breaker's VM, and prints the data that the clusters store about the VM.
 
-The arguments are a fleet file and the target directory. The imports must keep the names of release 0.4.0.
+The arguments are a fleet file and the target directory.
 """
 
 import json
