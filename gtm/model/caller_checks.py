@@ -129,7 +129,11 @@ def at_gateway(
 def may_match_gateway(check: AttributeMatch) -> bool:
     """Return whether an identity check can apply to a gateway, by its name or by its trust domain."""
     value = check.match_value
-    return "/ns/" not in value and "/sa/" not in value and value not in _ANY_IDENTITY
+    return "/ns/" not in value and "/sa/" not in value and not is_any_identity(check)
+
+
+def is_any_identity(check: AttributeMatch) -> bool:
+    return check.attribute is RequestAttribute.IDENTITY and check.match_value in _ANY_IDENTITY
 
 
 def is_own_header(check: AttributeMatch) -> bool:
@@ -143,7 +147,7 @@ def _as_reported(check: AttributeMatch, helps: bool) -> AccessCondition:
     if check.attribute is RequestAttribute.PEER_ADDRESS:
         return replace(check, header_or_claim_path=(ADDRESS_HEADER,))
     if check.attribute is RequestAttribute.IDENTITY:
-        return NEVER if not helps and check.match_value in _ANY_IDENTITY else check
+        return NEVER if not helps and is_any_identity(check) else check
     return NEVER if is_own_header(check) and _gateway_regex(check) is None else check
 
 

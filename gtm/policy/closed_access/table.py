@@ -3,6 +3,7 @@
 
 from collections.abc import Callable, Iterator
 
+from gtm.policy.closed_access.any_identity import find_any_identity_denials
 from gtm.policy.closed_access.caller_rules import find_caller_rules
 from gtm.policy.closed_access.gateway_attachment import find_routes_without_gateway, find_unknown_selectors
 from gtm.policy.closed_access.gateway_policies import find_restricted_connections
@@ -27,6 +28,7 @@ FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = (
     find_removed_tokens,
     find_gateway_claims,
     find_caller_rules,
+    find_any_identity_denials,
     find_restricted_connections,
 )
 

@@ -254,11 +254,9 @@ def _identity_fragments(
             key: {caller: dict(access.callers)[caller] for caller in sorted(access.admitted_at(gateway))}
             for key, access in accesses
         }
-        callers = (entry for by_caller in admitted.values() for entry in by_caller.items())
-        variant = tuple(
-            (name, at_gateway(security, gateway)) for name, security in (*policies.items(), *callers)
-        )
-        if (variant := (*variant, *map(tuple, admitted.values()))) not in fragments:
+        rules = [*policies.values(), *(rule for callers in admitted.values() for rule in callers.values())]
+        variant = (*map(tuple, admitted.values()), *(at_gateway(security, gateway) for security in rules))
+        if variant not in fragments:
             first = FirstGateway(gateway, service.callers.workload_trust)
             fragments[variant] = _serialise_chains(*_identity_chains(service, port, admitted, first))
         settings = _metric_settings(service, port, WorkloadMode.CLIENT, trust_domain=gateway.split("/")[2])
