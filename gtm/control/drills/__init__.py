@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Admits, records and stops drills on the manager."""
+"""Admits, records and stops drills on the manager.
+
+The runner and the reports are in `gtm.drill`.
+"""

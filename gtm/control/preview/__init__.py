@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Shows what a change of resources would break. `gtm.control.preview.warnings` has the main flow."""
+"""Shows what a change of resources would break, starting at `gtm.control.preview.warnings`.
+
+Changes are written in `gtm.control.writes`.
+"""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""DNSSEC key management, online signing and compact denial of existence.
+"""DNSSEC key management, online signing (ADR 0026) and compact denial of existence.
 
-See docs/guides/dnssec.md. ADR 0026 explains why the workers sign.
+The TSIG signatures of messages are in `gtm.dns.protocol`.
 """

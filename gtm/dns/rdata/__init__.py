@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Converts record data from presentation format to wire format."""
+"""Converts record data from presentation format to wire format.
+
+Whole zone files are parsed in `gtm.dns.zones`.
+"""

@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Parses drill scenarios, including Chaos Toolkit experiments."""
+"""Parses drill scenarios, including Chaos Toolkit experiments.
+
+They are run by `gtm.drill.runner`.
+"""

@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The built-in certificate authority: issuance and root rotation."""
+"""The built-in certificate authority: issuance and root rotation.
+
+The jobs that renew certificates are in `gtm.renewal`.
+"""

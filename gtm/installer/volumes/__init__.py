@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The volumes that the installer adds to the charts' defaults."""
+"""The volumes that the installer adds to the charts' defaults.
+
+The defaults themselves are in deploy/helm.
+"""

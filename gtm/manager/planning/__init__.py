@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The planning loop, its ledger writes and its state cache on disk."""
+"""The planning loop, its ledger writes and its state cache on disk.
+
+The rules that compute a plan are in `gtm.routing`.
+"""

@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Probes the gateways of other clusters and votes on their reachability."""
+"""Probes the gateways of other clusters and votes on their reachability.
+
+The votes are counted in `gtm.health`.
+"""

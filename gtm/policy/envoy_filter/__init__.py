@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Parses and validates the Envoy configuration in an EnvoyFilter."""
+"""Parses and validates the Envoy configuration in an EnvoyFilter.
+
+Its patches are applied in `gtm.xds.patches`.
+"""

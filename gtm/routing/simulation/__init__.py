@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Forecasts how a change or failure would move traffic."""
+"""Forecasts how a change or failure would move traffic.
+
+Nothing here changes the plan that is served.
+"""

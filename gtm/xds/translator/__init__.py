@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The steps that translate a routing plan and resources into an assignment."""
+"""The steps that translate a routing plan and resources into an assignment.
+
+Changes for one particular Envoy belong in `gtm.xds.gateway`.
+"""

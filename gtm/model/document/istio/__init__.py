@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The Istio resource kinds that gtm accepts, and their fields."""
+"""The Istio resource kinds that gtm accepts, and their fields.
+
+Their translation is in `gtm.policy.translate`.
+"""

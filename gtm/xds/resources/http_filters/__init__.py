@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Envoy HTTP filters. `table` lists those of the shared listeners, and `feature` defines their interface."""
+"""Envoy HTTP filters, with their interface in `feature` and those of the shared listeners in `table`.
+
+Network filters belong in `gtm.xds.resources.listener`.
+"""

@@ -1,2 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Envoy listeners (LDS) for HTTP, HTTP/3 and TCP traffic."""
+"""Envoy listeners (LDS) for HTTP, HTTP/3 and TCP traffic.
+
+Their HTTP filters are built in `gtm.xds.resources.http_filters`.
+"""
