@@ -33,7 +33,6 @@ from gtm.model.document_base import (
 from gtm.model.ids import ServiceKey
 
 __all__ = [
-    "DEFAULT_TRY_S",
     "PUBLIC_PORTS",
     "AllDownFallback",
     "ChangeBudgetPart",
@@ -53,9 +52,6 @@ __all__ = [
 
 PUBLIC_PORTS = "gtm.internal/public-ports"
 """The annotation that lists a service's further public ports, separated by commas."""
-
-DEFAULT_TRY_S = 1.0
-"""The default of `timeouts.perTry` in release 0.1.0. Setting this value restores that release's hedging."""
 
 
 class GlobalServiceSpec(ServiceFields):
