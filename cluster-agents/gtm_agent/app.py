@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 
 import structlog
+import uvloop
 from prometheus_client import CollectorRegistry
 
 from gtm import __version__
@@ -72,7 +73,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             sys.stderr.write(f"{message}\n")
         return EXIT_CONFIG
     tune_interpreter_for_latency()
-    with asyncio.Runner(loop_factory=_loop_factory()) as runner:
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
         return runner.run(_run_until_stopped(agent, settings, options.config))
 
 
@@ -91,15 +92,6 @@ def _check(settings: AgentSettings) -> int:
         raise ConfigError(errors)
     sys.stdout.write(f"{settings.cluster}: settings, services and identities are valid\n")
     return EXIT_STOPPED
-
-
-def _loop_factory() -> Callable[[], asyncio.AbstractEventLoop]:
-    try:
-        import uvloop  # not on every platform
-    except ImportError:
-        return asyncio.new_event_loop
-    factory: Callable[[], asyncio.AbstractEventLoop] = uvloop.new_event_loop
-    return factory
 
 
 def _listen_setting(settings: AgentSettings, error: OSError) -> str:

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import grpc
 import pytest
+import uvloop
 from hypothesis import given
 from hypothesis import strategies as st
 from prometheus_client import CollectorRegistry
@@ -101,8 +102,7 @@ async def test_an_http_probe_without_a_response_times_out() -> None:
 
 
 def test_http_and_tcp_probes_pass_on_uvloop() -> None:
-    """Agents use uvloop if it is installed, and its transports differ from asyncio's."""
-    uvloop = pytest.importorskip("uvloop")
+    """Agents use uvloop, and its transports differ from asyncio's."""
 
     async def both() -> list[str | None]:
         async with Backend().running() as backend:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The adapter for rpds-py behaves as `immutables.Map` does, and plans have the same digest with either."""
+"""A persistent map holds the same entries as a dict, and the order of its entries never changes a plan."""
 
 import copy
 import os
@@ -13,11 +13,9 @@ from collections.abc import Mapping
 
 import pytest
 
-from gtm.model import persistent_map
-from gtm.model._rpds_map import Map, MapMutation
 from gtm.model.ids import ServiceKey
+from gtm.model.persistent_map import Map, MapMutation
 from tests.architecture.tree import ROOT
-from tests.support.skips import not_applicable
 
 VALUES = [None, 0, (1,), float("nan"), "text"]
 KEYS = [*(ServiceKey("shop", f"s{index}") for index in range(40)), "eu", "us", -1, -2]  # hash(-1) == hash(-2)
@@ -30,15 +28,19 @@ READS = [
     lambda target, key, value: (len(target), bool(target)),
 ]
 CHANGES = [
-    lambda target, key, value: target.set(key, value),
-    lambda target, key, value: target.delete(key),
-    lambda target, key, value: target.update({key: value}, eu=value),
-    lambda target, key, value: target.update(iter([[key, value]])),
-    lambda target, key, value: target.update(type(target)({key: value})),
-    lambda target, key, value: type(target)(target, us=value),
+    (lambda target, key, value: target.set(key, value), lambda plain, key, value: plain | {key: value}),
+    (lambda target, key, value: target.delete(key), lambda plain, key, value: without(plain, key)),
+    (
+        lambda target, key, value: target.update(iter([[key, value]])),
+        lambda plain, key, value: plain | {key: value},
+    ),
+    (
+        lambda target, key, value: target.update(Map({key: value})),
+        lambda plain, key, value: plain | {key: value},
+    ),
+    (lambda target, key, value: Map(target, us=value), lambda plain, key, value: plain | {"us": value}),
 ]
 MUTATIONS = [
-    lambda target, key, value: target.set(key, value),
     lambda target, key, value: target.__setitem__(key, value),
     lambda target, key, value: target.__delitem__(key),
     lambda target, key, value: target.pop(key),
@@ -47,10 +49,8 @@ MUTATIONS = [
 ]
 
 PRINT_DIGESTS = """
-from gtm.model.persistent_map import Map
 from gtm.routing.compute import replan
 from tests.benchmarks.routing_worlds import Size, large_world
-print(Map.__module__)
 for load in (None, 0.9):
     world = large_world(Size(services=70, clusters=6, presence=0.5, load=load))
     full = replan(None, world).plan_cache
@@ -60,11 +60,10 @@ for load in (None, 0.9):
 """
 
 
-@pytest.fixture
-def immutables_map():
-    if persistent_map.Map is Map:
-        pytest.skip(not_applicable("immutables has no wheel for this Python"))
-    return persistent_map.Map
+def without(plain, key):
+    remaining = dict(plain)
+    del remaining[key]
+    return remaining
 
 
 def outcome(operation, target, key, value):
@@ -74,40 +73,47 @@ def outcome(operation, target, key, value):
         return KeyError
 
 
-def assert_same_entries(adapter, original):
-    assert dict(adapter) == dict(original)
-    assert list(adapter.items()) == list(zip(adapter.keys(), adapter.values(), strict=True))
-    assert all(value is original[key] for key, value in adapter.items())
+def assert_same_entries(persistent, original):
+    assert dict(persistent) == dict(original)
+    assert list(persistent.items()) == list(zip(persistent.keys(), persistent.values(), strict=True))
+    assert all(value is original[key] for key, value in persistent.items())
 
 
-def test_random_changes_give_the_same_maps_as_immutables(immutables_map):
-    rng, versions = random.Random(1), [(Map(), immutables_map())]
+def test_random_changes_give_the_same_maps_as_a_dict():
+    rng, versions = random.Random(1), [(Map(), {})]
     for _ in range(2000):
-        adapter, original = rng.choice(versions[-3:])
-        entry, change = (rng.choice(KEYS), rng.choice(VALUES)), rng.choice(CHANGES)
+        persistent, original = rng.choice(versions[-3:])
+        entry, (change, change_dict) = (rng.choice(KEYS), rng.choice(VALUES)), rng.choice(CHANGES)
         for read in READS:
-            assert [outcome(read, adapter, *entry)] == [outcome(read, original, *entry)]
-        changed, expected = outcome(change, adapter, *entry), outcome(change, original, *entry)
+            assert [outcome(read, persistent, *entry)] == [outcome(read, original, *entry)]
+        changed, expected = outcome(change, persistent, *entry), outcome(change_dict, original, *entry)
         assert (changed is KeyError) == (expected is KeyError)
-        if expected is original:  # immutables does this for small maps, and the adapter for all
-            assert changed is adapter
         if expected is not KeyError:
-            assert (changed == adapter, changed != adapter) == (expected == original, expected != original)
+            assert (changed == persistent, changed != persistent) == (
+                expected == original,
+                expected != original,
+            )
             versions.append((changed, expected))
-    for adapter, original in versions:
-        assert_same_entries(adapter, original)
+    for persistent, original in versions:
+        assert_same_entries(persistent, original)
 
 
-def test_random_mutations_give_the_same_results_as_immutables(immutables_map):
-    rng, adapter, original = random.Random(1), Map(), immutables_map()
+def test_random_mutations_give_the_same_results_as_a_dict():
+    rng, persistent, original = random.Random(1), Map(), {}
     for _ in range(100):
-        mutation, expected = adapter.mutate(), original.mutate()
+        mutation, expected = persistent.mutate(), dict(original)
         for _ in range(20):
             entry, operation = (rng.choice(KEYS), rng.choice(VALUES)), rng.choice(MUTATIONS + READS)
             assert [outcome(operation, mutation, *entry)] == [outcome(operation, expected, *entry)]
-        assert_same_entries(adapter, original)
-        adapter, original = mutation.finish(), expected.finish()
-        assert_same_entries(adapter, original)
+        assert_same_entries(persistent, original)
+        persistent, original = mutation.finish(), expected
+        assert_same_entries(persistent, original)
+
+
+def test_setting_a_key_to_its_own_value_returns_the_same_map():
+    original = Map(eu=[])
+    assert original.set("eu", original["eu"]) is original
+    assert original.set("eu", []) is not original
 
 
 def test_a_mutation_rejects_changes_after_its_with_block():
@@ -141,15 +147,12 @@ def test_a_map_is_a_generic_mapping_that_allows_weak_references():
     assert typing.get_args(MapMutation[str, int] | None)[0] == MapMutation[str, int]
 
 
-@pytest.mark.usefixtures("immutables_map")
-def test_processes_with_either_library_compute_the_same_plan_digests():
-    def run(preamble, hash_seed):
+def test_processes_that_order_maps_differently_compute_the_same_plan_digests():
+    def run(hash_seed):
         environment = os.environ | {"PYTHONHASHSEED": hash_seed}
-        command = [sys.executable, "-c", preamble + PRINT_DIGESTS]
+        command = [sys.executable, "-c", PRINT_DIGESTS]
         return subprocess.check_output(command, cwd=ROOT, env=environment, text=True).split()
 
-    library, *expected = run("", "1")
-    adapter, *digests = run("import sys; sys.modules['immutables'] = None", "2")
-    assert (library, adapter) == ("immutables._map", Map.__module__)
-    assert digests == expected
-    assert len(set(expected)) == 4
+    digests = run("1")
+    assert run("2") == digests
+    assert len(set(digests)) == 4
