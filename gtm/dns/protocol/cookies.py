@@ -5,8 +5,9 @@ The caller supplies the secrets and the time. The first secret creates cookies a
 secret can reach every server behind an address before it is used (RFC 9018 section 5).
 """
 
-import struct
 from dataclasses import dataclass, field
+
+from siphash24 import siphash24
 
 from gtm.model.errors import ConfigError
 
@@ -15,8 +16,6 @@ SECRET_SIZE = 16
 _SERVER_SIZE = 16
 _MAX_AGE_S, _MAX_CLOCK_SKEW_S, _RENEW_S = 3600, 300, 1800
 _VERSION = b"\x01\0\0\0"
-_MASK = 0xFFFFFFFFFFFFFFFF
-_KEY = struct.Struct("<QQ")
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,10 +80,7 @@ def check_cookie(
         age = _cookie_age_s(seconds, int.from_bytes(server_cookie[4:8], "big"))
         if -_MAX_CLOCK_SKEW_S <= age <= _MAX_AGE_S:
             for index, secret in enumerate(secrets.secrets):
-                if (
-                    siphash24(secret, client_cookie + server_cookie[:8] + packed_client_ip)
-                    == server_cookie[8:]
-                ):
+                if _hash(secret, client_cookie + server_cookie[:8] + packed_client_ip) == server_cookie[8:]:
                     is_valid = True
                     needs_renewal = bool(index) or age > _RENEW_S or age < 0
                     break
@@ -96,7 +92,7 @@ def check_cookie(
 def make_cookie(client_cookie: bytes, packed_client_ip: bytes, now: float, secrets: CookieSecrets) -> bytes:
     """Create a server cookie for this client cookie and address (RFC 9018 section 4)."""
     header = _VERSION + (int(now) & 0xFFFFFFFF).to_bytes(4, "big")
-    return header + siphash24(secrets.secrets[0], client_cookie + header + packed_client_ip)
+    return header + _hash(secrets.secrets[0], client_cookie + header + packed_client_ip)
 
 
 def _cookie_age_s(now: int, timestamp: int) -> int:
@@ -104,34 +100,6 @@ def _cookie_age_s(now: int, timestamp: int) -> int:
     return ((now - timestamp + 0x80000000) & 0xFFFFFFFF) - 0x80000000
 
 
-def siphash24(key: bytes, data: bytes) -> bytes:
-    """Return the 64-bit SipHash-2-4 of `data` in little-endian byte order."""
-    low, high = _KEY.unpack(key)
-    state = (
-        low ^ 0x736F6D6570736575, high ^ 0x646F72616E646F6D,
-        low ^ 0x6C7967656E657261, high ^ 0x7465646279746573,
-    )  # fmt: skip
-    padded = data + bytes(7 - len(data) % 8) + bytes((len(data) & 0xFF,))
-    for (word,) in struct.iter_unpack("<Q", padded):
-        a, b, c, d = state
-        a, b, c, d = _sip_rounds(a, b, c, d ^ word, 2)
-        state = (a ^ word, b, c, d)
-    a, b, c, d = state
-    a, b, c, d = _sip_rounds(a, b, c ^ 0xFF, d, 4)
-    return (a ^ b ^ c ^ d).to_bytes(8, "little")
-
-
-def _sip_rounds(a: int, b: int, c: int, d: int, count: int) -> tuple[int, int, int, int]:
-    mask = _MASK
-    for _ in range(count):
-        a = (a + b) & mask
-        b = ((b << 13) & mask | b >> 51) ^ a
-        a = (a << 32) & mask | a >> 32
-        c = (c + d) & mask
-        d = ((d << 16) & mask | d >> 48) ^ c
-        a = (a + d) & mask
-        d = ((d << 21) & mask | d >> 43) ^ a
-        c = (c + b) & mask
-        b = ((b << 17) & mask | b >> 47) ^ c
-        c = (c << 32) & mask | c >> 32
-    return a, b, c, d
+def _hash(secret: bytes, data: bytes) -> bytes:
+    digest: bytes = siphash24(data, key=secret).digest()
+    return digest

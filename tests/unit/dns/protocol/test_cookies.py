@@ -13,7 +13,6 @@ from gtm.dns.protocol.cookies import (
     is_valid_cookie_length,
     make_cookie,
     parse_secrets,
-    siphash24,
 )
 from gtm.model.errors import ConfigError
 
@@ -21,11 +20,6 @@ KNOWN = CookieSecrets((bytes.fromhex("e5e973e5a6b2a43f48e7dc849e37bfcf"),))
 CLIENT = bytes.fromhex("2464c4abcf10c957")
 HOST = ip_address("198.51.100.100").packed
 BEGAN = 1559731985
-
-
-def test_siphash24_reference_vector() -> None:
-    assert siphash24(bytes(range(16)), bytes(range(15))).hex() == "e545be4961ca29a1"
-    assert siphash24(bytes(range(16)), b"").hex() == "310e0edd47db6f72"
 
 
 def test_a_new_cookie_matches_the_vector_rfc9018_a1() -> None:
