@@ -6,6 +6,7 @@ from typing import Protocol, runtime_checkable
 
 from gtm.incidents.facts import EtcdSpaceAlert
 from gtm.incidents.wording import as_sentence
+from gtm.model.syntax.humanize import humanize_duration
 from gtm.store.etcd.space import Database
 
 _DAY_S = 86400
@@ -56,7 +57,7 @@ def database_risks(database: Database | None) -> Iterator[tuple[str, str]]:
 def describe_size(size_bytes: int, quota_bytes: int | None, full_in_s: float | None) -> str:
     """For example `1.5 GiB of 2.0 GiB, full in 3 days`."""
     text = _format_bytes(size_bytes) + (f" of {_format_bytes(quota_bytes)}" if quota_bytes else "")
-    return f"{text}, full in {_format_duration(full_in_s)}" if full_in_s else text
+    return f"{text}, full in {humanize_duration(full_in_s)}" if full_in_s else text
 
 
 def _shortage(
@@ -83,9 +84,3 @@ def _shortage(
 
 def _format_bytes(size_bytes: int) -> str:
     return f"{size_bytes / 2**30:.1f} GiB" if size_bytes >= 2**30 else f"{size_bytes / 2**20:.1f} MiB"
-
-
-def _format_duration(seconds: float) -> str:
-    if seconds >= 2 * _DAY_S:
-        return f"{seconds / _DAY_S:.0f} days"
-    return f"{seconds / 3600:.0f} h" if seconds >= 7200 else f"{max(1, seconds / 60):.0f} min"

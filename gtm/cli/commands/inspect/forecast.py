@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """`gtm forecast`: prints a service's expected demand, and the time until its clusters are overloaded."""
 
+from functools import partial
 from typing import Annotated
 
 import msgspec
@@ -12,12 +13,14 @@ from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, invalid_value, make_table, show
 from gtm.forecast.results import DemandForecast, ForecastPoint
 from gtm.forecast.steps import DAY, HOUR, STEP_S, format_utc_minute
+from gtm.model.syntax.humanize import humanize_duration
 from gtm.model.syntax.quantity import parse_duration
 
 ServiceArgument = Annotated[
     str, typer.Argument(metavar="[NAMESPACE/]NAME", autocompletion=complete_service, help="The service.")
 ]
 _SHOWN_STEPS = (0, HOUR // 2, HOUR, 2 * HOUR, 3 * HOUR, 6 * HOUR, 12 * HOUR, *range(DAY, 7 * DAY, DAY))
+_format_duration = partial(humanize_duration, decimals=1)
 
 
 @api_command
@@ -111,11 +114,3 @@ def _format_prediction_interval(point: ForecastPoint) -> str:
         if point.low is None or point.high is None
         else f"{_format_rate(point.low)} to {_format_rate(point.high)}"
     )
-
-
-def _format_duration(seconds: float) -> str:
-    """Format a duration with its two largest units."""
-    hours, minutes = divmod(round(seconds / 60), 60)
-    days, hours = divmod(hours, 24)
-    amounts = ((days, "d"), (hours, "h")) if days else ((hours, "h"), (minutes, "m"))
-    return "".join(f"{count}{unit}" for count, unit in amounts if count)

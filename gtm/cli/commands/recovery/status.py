@@ -5,6 +5,7 @@ import asyncio
 import time
 from collections.abc import Iterator
 from datetime import UTC, datetime
+from functools import partial
 from typing import TYPE_CHECKING, Annotated
 
 import msgspec
@@ -32,6 +33,7 @@ from gtm.model.readiness import (
     RefreshedChecks,
     StandbyCapacity,
 )
+from gtm.model.syntax.humanize import humanize_duration
 
 if TYPE_CHECKING:
     from gtm.api.client import ApiClient
@@ -44,6 +46,7 @@ _POLL_S = 1.0
 _OUTCOMES = {True: "passed", False: "failed", None: "gave no result"}
 _ANSWERS = {Readiness.READY: "yes", Readiness.NOT_READY: "no"}
 _STYLES = {Readiness.READY: "green", Readiness.UNKNOWN: "yellow", Readiness.RUNNING: "yellow"}
+_duration = partial(humanize_duration, decimals=1)
 
 
 @api_command
@@ -220,8 +223,3 @@ def _capacity(row: StandbyCapacity, active: str) -> str:
 def _against(seconds: float | None, objective_s: float | None) -> str:
     objective = "no objective" if objective_s is None else f"objective {_duration(objective_s)}"
     return f"{'unknown' if seconds is None else _duration(seconds)} ({objective})"
-
-
-def _duration(seconds: float) -> str:
-    size, unit = (3600, "h") if seconds >= 7200 else (60, "min") if seconds >= 120 else (1, "s")
-    return f"{round(seconds / size, 1):g} {unit}"
