@@ -30,6 +30,7 @@ from gtm.monitor.checks.tls import TlsClient, TlsVersionAndCurveOffer
 from gtm.monitor.checks.tls_chain import ServerChain
 from gtm.monitor.checks.tls_expiry import SeenCertificates
 
+USER_AGENT = "gtm-health-check"
 BUSY_HANDSHAKES_PER_S = 50.0
 """Above this rate of TLS checks, a process keeps connections and resumes sessions."""
 MAX_IDLE_CONNECTIONS = 8

@@ -21,7 +21,7 @@ from gtm.monitor.checks.address_state import (
     apply_result,
     apply_shared_failure,
 )
-from gtm.monitor.checks.checker import HttpResult, SharedCheckResources, timeout_reason
+from gtm.monitor.checks.checker import USER_AGENT, HttpResult, SharedCheckResources, timeout_reason
 from gtm.monitor.checks.resolver import BlockingHostLookup, HostResolution, Resolver
 from gtm.monitor.checks.runner import CheckRun, CheckRunner, SharedCheck
 from gtm.monitor.checks.settings import CheckSettings
@@ -84,7 +84,7 @@ class CheckScheduler(Generic[Key]):
         on_outcome: Callable[[CheckOutcomeLabel], None] = lambda _: None,
         lookup: BlockingHostLookup | None = None,
         first_check_within_s: float = float("inf"),
-        user_agent: str = "gtm-health-check",
+        user_agent: str = USER_AGENT,
         failure_group_of: Callable[[Key], Hashable] | None = None,
         on_late: Callable[[], None] = lambda: None,
     ) -> None:

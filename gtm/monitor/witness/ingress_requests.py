@@ -37,6 +37,19 @@ def outcome_of(result: HttpResult, elapsed_s: float) -> Outcome:
     return Outcome(reply, elapsed_s, f"HTTP {result.status}")
 
 
+def check_of(request: IngressRequest) -> HealthCheck:
+    """Return the check that sends this request. Raises LocalCheckError."""
+    try:
+        return HealthCheck(
+            protocol="HTTPS" if request.uses_tls else "HTTP",
+            host=request.host_header,
+            path=request.path,
+            tls=HealthCheckTls(insecure_skip_verify=True) if request.uses_tls else None,
+        )
+    except ValidationError:
+        raise LocalCheckError("a reported host or path is not valid in a request") from None
+
+
 class IngressRequests:
     """Each request has its own connection. `evaluate` is called whenever the votes may need an update."""
 
@@ -110,15 +123,7 @@ class IngressRequests:
     def _requester(self, request: IngressRequest) -> HttpRequester:
         """Raises LocalCheckError."""
         if request not in self._requesters:
-            try:
-                check = HealthCheck(
-                    protocol="HTTPS" if request.uses_tls else "HTTP",
-                    host=request.host_header,
-                    path=request.path,
-                    tls=HealthCheckTls(insecure_skip_verify=True) if request.uses_tls else None,
-                )
-            except ValidationError:
-                raise LocalCheckError("a reported host or path is not valid in a request") from None
+            check = check_of(request)
             ingress = self._monitor.ingresses.get(request.address)
             turns = max(1.0, len(ingress.hosts if ingress else ()) / HOSTS_PER_TURN)
             check = check.model_copy(

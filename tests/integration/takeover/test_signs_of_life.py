@@ -10,6 +10,7 @@ from gtm.model.report import ClusterProfile
 from gtm.store import keys
 from gtm.store.fold import restore_world
 from gtm.takeover.lost_sites import signs_of_life
+from tests.support.bundle_server import make_web_pki
 from tests.support.ingress_records import balancer, ingress_report
 from tests.support.targets import cluster, fleet, service
 
@@ -49,3 +50,38 @@ async def test_only_responses_that_may_come_from_the_cluster_count(build, status
     async with RawTestServer(respond) as server:
         found = await signs_of_life(build(server.port, statuses), ["eu"], 30)
         assert found == ([f"eu still serves at 127.0.0.1, port {server.port}"] if is_alive else [])
+
+
+@pytest.mark.parametrize("address", ["127.0.0.1", "localhost"])
+@pytest.mark.parametrize(("status", "is_alive"), [(200, True), (503, False)])
+async def test_a_check_sends_its_headers_except_those_in_secret_files(address, status, is_alive):
+    async def respond(request):
+        return web.Response(status=status if request.headers.get("X-Pool") == "blue" else 503)
+
+    async with RawTestServer(respond) as server:
+        targets = [{"cluster": "eu", "address": address, "port": server.port}]
+        headers = [{"name": "X-Pool", "value": "blue"}, {"name": "X-Token", "valueFile": "token"}]
+        world = fleet(
+            service(name="a", targets=targets, healthCheck={"host": "shop", "headers": headers}),
+            service(name="b", targets=targets, healthCheck={"host": "shop"}),
+        )
+        assert bool(await signs_of_life(world, ["eu"], 30)) == is_alive
+
+
+@pytest.mark.parametrize("tls", [{}, {"caFile": "ca.pem"}])
+@pytest.mark.parametrize(("status", "is_alive"), [(200, True), (503, False)])
+async def test_an_unverified_server_gets_a_request_without_the_headers(tmp_path, tls, status, is_alive):
+    received = []
+
+    async def respond(request):
+        received.append(request.headers.get("X-Key"))
+        return web.Response(status=status)
+
+    server = RawTestServer(respond)
+    await server.start_server(ssl=make_web_pki(tmp_path / "pki").server())
+    async with server:
+        targets = [{"cluster": "eu", "address": "127.0.0.1", "port": server.port}]
+        check = {"protocol": "HTTPS", "tls": tls, "headers": [{"name": "X-Key", "value": "private"}]}
+        world = fleet(service(name="a", targets=targets, healthCheck=check))
+        assert bool(await signs_of_life(world, ["eu"], 30)) == is_alive
+    assert received == [None]
