@@ -23,6 +23,7 @@ from gtm.api.switchover_client import SwitchoverCommand, SwitchoverRun
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StaleWrite, StoreUnavailable
 from gtm.model.expiry import CLOCK_ADVICE, RENEW_ADVICE
 from gtm.recovery.switchover.messages import SwitchoverRequest
+from gtm.runtime.files.encoding import read_text
 from gtm.runtime.retry import Backoff, parse_retry_after
 
 REQUEST_TIMEOUT_S = 30.0
@@ -333,7 +334,7 @@ def _tls_context(identity: Path, *, has_token: bool) -> ssl.SSLContext:
 
 def _read_token(path: Path) -> str:
     try:
-        token = path.read_text().strip()
+        token = read_text(path).strip()
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError(
             [f"--token-file: {path}: can't be read: {_describe_connection_error(error)}"]

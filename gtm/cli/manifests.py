@@ -12,7 +12,7 @@ import typer
 
 from gtm.cli.output import print_stderr
 from gtm.model.errors import ConfigError
-from gtm.runtime.files.encoding import decode_lines
+from gtm.runtime.files.encoding import decode_text
 from gtm.settings.yaml_parser import MAX_BYTES, Raw, parse_yaml_or_json
 
 SEPARATOR = "\n---\n"
@@ -56,7 +56,7 @@ def read_file(path: Path, max_bytes: int = MAX_BYTES) -> str:
                 data = file.read(max_bytes + 1)
         if len(data) > max_bytes:
             raise ConfigError([f"{path}: the text is larger than {max_bytes} bytes; split it"])
-        return decode_lines(data)
+        return decode_text(data)
     except OSError as error:
         raise ConfigError([f"{path}: {error.strerror}; specify a readable file"]) from error
     except UnicodeDecodeError as error:

@@ -1,12 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reads zone files from disk and confines $INCLUDE to the zone file's directory."""
 
-from codecs import BOM_UTF16_BE, BOM_UTF16_LE
+import codecs
 from pathlib import Path
 
 from gtm.dns.zones.zonefile import Include, IncludeError
+from gtm.runtime.files.encoding import read_text
 
 _MAX_INCLUDE_BYTES = 256 * 1024 * 1024
+_KEEP_BYTES = "gtm-zone-file"
+
+
+def _keep_bytes(error: UnicodeError) -> tuple[str | bytes, int]:
+    """Only a UTF-8 file can hold raw bytes. A broken UTF-16 character must not stop a zone from loading."""
+    is_utf8 = isinstance(error, UnicodeDecodeError) and error.encoding == "utf-8"
+    return codecs.lookup_error("surrogateescape" if is_utf8 else "replace")(error)
+
+
+codecs.register_error(_KEEP_BYTES, _keep_bytes)
 
 
 def zone_file_text(path: Path) -> str:
@@ -14,12 +25,7 @@ def zone_file_text(path: Path) -> str:
 
     Bytes that are not UTF-8 are preserved (PEP 383), because comments and RDATA may contain any byte.
     """
-    data = path.read_bytes()
-    if data.startswith((BOM_UTF16_LE, BOM_UTF16_BE)):  # Windows PowerShell saves output as UTF-16
-        text = data.decode("utf-16", "replace")
-    else:
-        text = data.decode("utf-8-sig", "surrogateescape")
-    return text.replace("\r\n", "\n").replace("\r", "\n")
+    return read_text(path, errors=_KEEP_BYTES)
 
 
 def make_include_reader(directory: Path) -> Include:

@@ -16,6 +16,7 @@ from aiohttp import web
 from gtm.identity.trust_bundle import Bundle, render_bundle
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.changes import WatchedFiles
+from gtm.runtime.files.pem import load_key_files
 
 _log = structlog.get_logger()
 _MAX_AGE_DIVISOR = 10
@@ -83,5 +84,5 @@ class ReloadingWebContext(ssl.SSLContext):
     def _load(self) -> ssl.SSLContext:
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
         context.minimum_version = ssl.TLSVersion.TLSv1_2
-        context.load_cert_chain(*self._files)
+        load_key_files(context, *self._files)
         return context

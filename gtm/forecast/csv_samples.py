@@ -4,7 +4,6 @@
 An ambiguous date or number is an error that names its line. Nothing is guessed from a single cell.
 """
 
-import codecs
 import csv
 import re
 from collections.abc import Sequence
@@ -12,6 +11,7 @@ from datetime import UTC, datetime, tzinfo
 
 from gtm.model.errors import ConfigError
 from gtm.model.report import MAX_REQUEST_RATE
+from gtm.runtime.files.encoding import decode_text
 
 _NumberedCsvRow = tuple[int, list[str]]
 """A line number and the line's cells."""
@@ -65,8 +65,7 @@ def read_samples(
 def _decode(csv_bytes: bytes) -> str:
     if csv_bytes.startswith((b"PK\x03\x04", b"\xd0\xcf\x11\xe0", b"\x1f\x8b")):
         raise ConfigError(["this is a workbook or an archive; save it as CSV"])
-    is_wide = csv_bytes.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = csv_bytes.decode("utf-16" if is_wide else "utf-8", errors="replace")
+    text = decode_text(csv_bytes, errors="replace")  # Titles may be in any code page.
     return _to_ascii_digits(re.sub("[\u00a0\u202f]", " ", re.sub("[\ufeff\u200b\0\x1a]", "", text)))
 
 

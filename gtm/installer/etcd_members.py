@@ -7,6 +7,7 @@ from contextlib import asynccontextmanager
 import grpc.aio
 
 from gtm.installer.addresses import host_port
+from gtm.runtime.files.pem import read_pem
 from gtm.store.etcd.channel import EtcdClientConfig
 from gtm.takeover.membership import EtcdMembershipClient
 
@@ -43,4 +44,4 @@ def member_channel(address: str, credentials: grpc.ChannelCredentials) -> grpc.a
 def root_credentials(config: EtcdClientConfig) -> grpc.ChannelCredentials:
     assert config.tls is not None
     paths = (config.tls.ca, config.tls.key, config.tls.certificate)
-    return grpc.ssl_channel_credentials(*(path.read_bytes() if path else None for path in paths))
+    return grpc.ssl_channel_credentials(*(read_pem(path) if path else None for path in paths))

@@ -5,6 +5,7 @@ The installer passes this file to `python -c`. It imports only the standard libr
 run another version of gtm.
 """
 
+import ctypes
 import json
 import os
 import socket
@@ -75,7 +76,8 @@ def _connect_to_etcd(probe: dict[str, Any]) -> None:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.load_verify_locations(cadata=probe["etcd_roots"])
     context.set_alpn_protocols(["h2"])
-    with os.fdopen(os.memfd_create("identity"), "w") as identity:  # The key never reaches a disk.
+    # The key never reaches a disk. conda builds Python without `os.memfd_create`.
+    with os.fdopen(ctypes.CDLL(None).memfd_create(b"identity", 0), "w") as identity:
         identity.write(probe["client_identity"])
         identity.flush()
         context.load_cert_chain(f"/proc/self/fd/{identity.fileno()}")

@@ -12,6 +12,7 @@ import yaml
 from gtm.installer.fleet_file import FleetCluster, FleetFile, load_fleet_file
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.atomic import replace_file
+from gtm.runtime.files.encoding import read_text
 
 
 def saved_fleet_path() -> Path:
@@ -96,10 +97,10 @@ def _files_of_context(context_name: str | None, kubeconfigs: list[Path]) -> set[
     definitions: dict[tuple[str, str | None], tuple[Path, dict[str, Any]]] = {}
     for path in kubeconfigs:
         try:
-            config = yaml.safe_load(path.read_bytes()) or {}
+            config = yaml.safe_load(read_text(path)) or {}
         except FileNotFoundError:
             continue
-        except (OSError, yaml.YAMLError):
+        except (OSError, UnicodeDecodeError, yaml.YAMLError):
             return set()
         for kind in ("context", "cluster", "user"):
             for entry in config.get(f"{kind}s") or ():

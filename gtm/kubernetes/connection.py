@@ -6,9 +6,7 @@ A new CA or client certificate needs a new pool. Requests and watches on the old
 
 import asyncio
 import math
-import os
 import ssl
-import tempfile
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
@@ -25,6 +23,7 @@ from gtm.kubernetes.kubeconfig import (
     read_kubeconfig_or_in_cluster,
 )
 from gtm.kubernetes.plugins import CachedCredentialPlugin, open_plugin
+from gtm.runtime.files.pem import load_key_pair
 
 if TYPE_CHECKING:
     from kubernetes.aio.client import ApiClient
@@ -174,14 +173,9 @@ def _check_tls(config: ClientConfig) -> None:
 
 
 def _load_certificate(context: ssl.SSLContext, certificate_and_key: bytes) -> None:
-    """OpenSSL reads keys only from files. A memory file needs no writable disk and leaves no key behind."""
     if not certificate_and_key:
         return
-    in_memory = hasattr(os, "memfd_create")
-    with os.fdopen(os.memfd_create("key"), "wb") if in_memory else tempfile.NamedTemporaryFile() as file:
-        file.write(certificate_and_key)
-        file.flush()
-        try:
-            context.load_cert_chain(f"/proc/self/fd/{file.fileno()}" if in_memory else file.name, password="")
-        except ssl.SSLError as error:
-            raise CredentialsError(f"the client certificate or its key is invalid: {error}") from error
+    try:
+        load_key_pair(context, certificate_and_key)
+    except ssl.SSLError as error:
+        raise CredentialsError(f"the client certificate or its key is invalid: {error}") from error

@@ -6,13 +6,20 @@ package opens a socket when it is imported, so functions import it on first use.
 """
 
 import base64
+import os
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 import yaml
 
 from gtm.model.ids import UnixTime
+from gtm.runtime.files.encoding import read_text
+from gtm.runtime.files.pem import read_pem
+
+if TYPE_CHECKING:
+    from kubernetes.aio.config.kube_config import ConfigNode
 
 
 class CredentialsError(OSError):
@@ -138,12 +145,26 @@ def _read_service_account() -> ClientConfig:
     )
 
 
-def _read_kubeconfig(path: Path, context_name: str | None, previous: ClientConfig | None) -> ClientConfig:
-    from kubernetes.aio.config.kube_config import KubeConfigMerger
+def _merge_files(path_list: Path) -> "ConfigNode":
+    """Merge the files of a list such as `a:b`. The library's `KubeConfigMerger` would decode them itself."""
+    from kubernetes.aio.config.kube_config import ConfigNode
 
-    root = KubeConfigMerger(str(path)).config
-    if root is None:
+    paths = [os.path.expanduser(name) for name in str(path_list).split(os.pathsep)]
+    files = {path: yaml.safe_load(read_text(Path(path))) for path in paths if os.path.exists(path)}
+    if not files:
         raise ValueError("no such file")
+    merged = {key: value for config in files.values() for key, value in config.items()}
+    for kind in ("clusters", "contexts", "users"):
+        by_name: dict[str, ConfigNode] = {}
+        for path, config in files.items():
+            for entry in config.get(kind) or ():
+                by_name.setdefault(entry["name"], ConfigNode(f"{path}/{kind}/{entry['name']}", entry, path))
+        merged[kind] = list(by_name.values())
+    return ConfigNode(str(path_list), merged)
+
+
+def _read_kubeconfig(path: Path, context_name: str | None, previous: ClientConfig | None) -> ClientConfig:
+    root = _merge_files(path)
     name = context_name or (previous and previous.context_name) or root["current-context"]
     renamed = (
         previous is not None and not context_name and not root["contexts"].get_with_name(name, safe=True)
@@ -182,7 +203,7 @@ def _server(cluster: _Cluster, kubeconfig_directory: Path) -> KubernetesApiServe
 def _credential(user: _User, kubeconfig_directory: Path) -> Credential:
     authorization = ""
     if user.token_file and (not user.token or (kubeconfig_directory / user.token_file).exists()):
-        authorization = bearer_header(_read_inline_or_file(kubeconfig_directory, user.token_file).decode())
+        authorization = bearer_header(read_text(kubeconfig_directory / user.token_file))
     elif user.token:
         authorization = bearer_header(user.token)
     elif user.username and user.password:
@@ -200,7 +221,7 @@ def _read_inline_or_file(directory: Path, file_path: str | None, inline_base64: 
         return base64.b64decode(inline_base64)
     if not file_path:
         return b""
-    content = (directory / file_path).read_bytes()
+    content = read_pem(directory / file_path)
     if not content.strip():
         raise ValueError(f"{file_path} is empty")
     return content

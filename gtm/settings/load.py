@@ -22,7 +22,7 @@ from pydantic import BaseModel, ValidationError
 
 from gtm.identity.key_files import require_private
 from gtm.model.errors import ConfigError
-from gtm.runtime.files.encoding import decode_lines
+from gtm.runtime.files.encoding import read_text
 from gtm.settings import yaml_parser
 from gtm.settings.validation_errors import (
     FieldError,
@@ -201,7 +201,7 @@ def _file_errors(setting_path: str, path: Path, *, is_secret: bool) -> list[str]
 
 def _read_settings_file(path: Path) -> tuple[dict[str, Raw], Mapping[yaml_parser.Path, int]]:
     try:
-        content = decode_lines(path.read_bytes())
+        content = read_text(path)
     except OSError as error:
         raise ConfigError([f"{path}: {error.strerror} (specify a readable file)"]) from error
     except UnicodeDecodeError as error:

@@ -14,6 +14,7 @@ from gtm.model.calendar import Calendar
 from gtm.model.errors import ConfigError
 from gtm.model.override import TAKEOVER_PREFIX, Action, Override
 from gtm.model.world import World
+from gtm.runtime.files.encoding import read_text
 from gtm.store import codec, keys
 from gtm.store.bulk.stored_format import BATCH_OPERATIONS, CHUNK_BYTES
 from gtm.store.etcd.rbac import bootstrap_etcd
@@ -45,7 +46,7 @@ async def read_backup(
     from gtm.api.handlers.backup import Backup, plan_restore  # lazy: it loads the API and the Envoy builders
 
     try:
-        backup = msgspec.json.decode(await asyncio.to_thread(path.read_bytes), type=Backup)
+        backup = msgspec.json.decode(await asyncio.to_thread(read_text, path), type=Backup)
         epoch, revision = map(int, backup.position.split("."))
     except OSError as error:
         raise ConfigError([f"{path}: {error.strerror}"]) from error

@@ -13,6 +13,7 @@ import structlog
 
 from gtm.identity.sources.file_watcher import POLL_S
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.pem import load_key_pair, read_pem
 from gtm.runtime.waiting import until_tick_s
 from gtm_agent.settings import GatewaySettings
 
@@ -65,11 +66,9 @@ class PublicCertificateWatcher:
     def _load_pair(self, chain_path: Path, key_path: Path) -> str:
         """Load a key pair. Return an error message, or '' on success."""
         try:
-            pair = chain_path.read_bytes(), key_path.read_bytes()
+            pair = read_pem(chain_path), read_pem(key_path)
             if pair != self._valid_pairs.get((chain_path, key_path)):
-                ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(chain_path, key_path, password="")
-                if pair != (chain_path.read_bytes(), key_path.read_bytes()):
-                    return f"{chain_path}: changed while it was read"
+                load_key_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), *pair)
         except ssl.SSLError:
             advice = "write both as PEM, the key without a password"
             return f"{chain_path}: is not a certificate for {key_path}; {advice}"

@@ -10,7 +10,6 @@ import ssl
 from base64 import b64encode
 from collections.abc import Callable
 from pathlib import Path
-from tempfile import NamedTemporaryFile
 
 import msgspec
 import structlog
@@ -19,6 +18,7 @@ from aiohttp import web
 from gtm.identity.sources.svid_files import Identity
 from gtm.kubernetes.client import UNREACHABLE, KubernetesApi, KubernetesApiError
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.pem import load_key_pair
 from gtm.xds.injection.config import TEMPLATE_ANNOTATION, ClusterSidecarSettings, SidecarAgentConnection
 from gtm.xds.injection.resources import cpu_limit_for_quota
 from gtm_agent.injection.admission import review_pod
@@ -107,9 +107,7 @@ class InjectionWebhook:
             [self._cluster_identity()],
             dns_names=[self._settings.agent_address.rpartition(":")[0]],
         )
-        with NamedTemporaryFile(buffering=0) as file:  # The ssl module loads keys only from files.
-            file.write(issued.key_pem + issued.chain_pem)
-            self._tls.load_cert_chain(file.name)
+        load_key_pair(self._tls, issued.chain_pem, issued.key_pem)
         return issued.bundle_pem
 
     async def _register(self, bundle_pem: bytes) -> None:

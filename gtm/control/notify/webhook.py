@@ -22,6 +22,7 @@ from gtm.control.notify.settings import DestinationSettings, url_host
 from gtm.model.errors import GtmError
 from gtm.monitor.checks.http_client import AllowListClient, HostForbidden, HostNotFound, describe_client_error
 from gtm.monitor.checks.resolver import BlockingHostLookup, system_lookup
+from gtm.runtime.files.encoding import decode_text
 from gtm.runtime.retry import parse_retry_after
 
 MAX_RETRY_AFTER_S = 3600.0
@@ -124,7 +125,7 @@ def _read_setting_file(setting_name: str, path: Path, parse: Callable[[str], _T]
             os.close(descriptor)
         if len(content) > _MAX_FILE_BYTES:
             raise ValueError(f"is larger than {_MAX_FILE_BYTES // 1024} KiB")
-        return parse(content.decode("utf-8-sig").strip())
+        return parse(decode_text(content).strip())
     except OSError as error:
         raise NotDelivered(f"{setting_name}: {error.strerror}") from None
     except UnicodeError:

@@ -14,6 +14,7 @@ from gtm.identity.key_files import has_service_group, require_private
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.atomic import replace_files
 from gtm.runtime.files.changes import file_change_stamp
+from gtm.runtime.files.encoding import read_text
 
 PRIVATE, PUBLIC = ".private", ".key"
 
@@ -50,7 +51,7 @@ class KeyDirectory:
         self._errors.pop(stem, None)
         try:
             require_private(private_key_file, 0o600)
-            self._pairs[stem] = read_pair(stem, private_key_file.read_text(encoding="utf-8"))
+            self._pairs[stem] = read_pair(stem, read_text(private_key_file))
         except (ConfigError, UnicodeDecodeError) as error:
             self._errors[stem] = str(error)
         except OSError as error:

@@ -9,17 +9,17 @@ import contextlib
 import os
 import socket
 import struct
-import tempfile
 import time
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import BinaryIO
 
 from gtm.dns.answer_table.table import AnswerTable, AnswerTableError
 from gtm.dns.protocol.cookies import SECRET_SIZE, CookieSecrets, parse_secrets
 from gtm.dns.protocol.tsig import TsigKey, keys_by_name, parse_tsig_keys
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.atomic import replacing, sync_to_disk, write_file
+from gtm.runtime.files.encoding import read_text
+from gtm.runtime.files.memory import memory_file
 
 TABLE_FILE = "table.bin"
 COOKIE_FILE = "cookie.key"
@@ -46,18 +46,11 @@ def table_in_memory(table: AnswerTable) -> int:
 
     Raises OSError if memory is exhausted.
     """
-    with _memory_file() as stream:
+    with memory_file("gtm-answer-table") as stream:
         stream.write(_MEMORY_HEADER.pack(table.serial, table.not_ready, table.digest.encode()))
         stream.write(table.encoded_body)
         stream.flush()
         return os.dup(stream.fileno())
-
-
-def _memory_file() -> BinaryIO:
-    if hasattr(os, "memfd_create"):
-        return os.fdopen(os.memfd_create("gtm-answer-table"), "wb")
-    # Python was built for an old C library, as conda's is.
-    return tempfile.TemporaryFile(dir="/dev/shm")
 
 
 def read_table(table_fd: int) -> AnswerTable:
@@ -117,7 +110,7 @@ def renew_cookie_secret(state_dir: Path) -> bool:
     try:
         if time.time() - path.stat().st_mtime < _SECRET_AGE_S:
             return False
-        previous_secrets = parse_secrets(path.read_text(), str(path))[:1]
+        previous_secrets = parse_secrets(read_text(path), str(path))[:1]
     except (FileNotFoundError, ConfigError, UnicodeDecodeError):
         previous_secrets = ()
     text = "".join(secret.hex() + "\n" for secret in (os.urandom(SECRET_SIZE), *previous_secrets))
@@ -132,7 +125,7 @@ def load_cookie_secrets(paths: Sequence[Path]) -> CookieSecrets:
     secrets: list[bytes] = []
     for path in paths:
         try:
-            secrets += parse_secrets(path.read_text(), str(path))
+            secrets += parse_secrets(read_text(path), str(path))
         except UnicodeDecodeError as error:
             raise ConfigError([f"{path}: isn't text; a cookie secret is 32 hexadecimal digits"]) from error
         except OSError as error:
@@ -147,7 +140,7 @@ def load_tsig_keys(paths: Sequence[Path]) -> dict[bytes, TsigKey]:
         try:
             if path.stat().st_mode & 0o007:
                 raise ConfigError([f"{path}: is world-readable; run `chmod 0600 {path}`"])
-            keys += parse_tsig_keys(path.read_text(), str(path))
+            keys += parse_tsig_keys(read_text(path), str(path))
         except UnicodeDecodeError as error:
             raise ConfigError(
                 [f"{path}: isn't text; it must contain the output of `tsig-keygen NAME`"]

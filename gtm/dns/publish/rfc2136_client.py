@@ -5,6 +5,7 @@ It always uses TCP, which transfers require and which protects updates from spoo
 """
 
 import asyncio
+import base64
 import re
 import secrets
 import socket
@@ -33,6 +34,7 @@ from gtm.dns.publish.zone_lease import ZoneLease
 from gtm.identity.key_files import require_private
 from gtm.model.document import Rfc2136Part, TsigPart
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.encoding import read_text
 
 _TRANSFER_TIMEOUT_S = 120.0
 _PREREQUISITE_RCODES = frozenset(
@@ -234,7 +236,7 @@ def read_key(settings: TsigPart) -> dns.tsig.Key:
     path = Path(settings.secret_file)
     try:
         require_private(path, 0o600)
-        text = path.read_text(encoding="ascii")
+        text = read_text(path)
     except ConfigError as error:
         raise PublishFault(str(error)) from error
     except OSError as error:
@@ -244,9 +246,9 @@ def read_key(settings: TsigPart) -> dns.tsig.Key:
     except UnicodeDecodeError as error:
         raise PublishFault(f"{path}: isn't text; write the secret in base64") from error
     match = _KEY_FILE.search(text)
-    lines = text.split("\n", 1)
+    secret = match[1] if match else text.partition("\n")[0].strip()
     try:
-        key = dns.tsig.Key(settings.name, match[1] if match else lines[0].strip(), settings.algorithm)
+        key = dns.tsig.Key(settings.name, base64.decodebytes(secret.encode("ascii")), settings.algorithm)
     except ValueError as error:
         raise PublishFault(f"{path}: its first line isn't base64; write the secret there") from error
     if not key.secret:

@@ -29,6 +29,7 @@ from gtm.dns.transport.quic import IDLE_S, MAX_STREAM_BYTES, quic_server
 from gtm.dns.transport.tcp import ConnectionLimiter
 from gtm.dns.transport.tls import pad_response
 from gtm.runtime.files.changes import WatchedFiles
+from gtm.runtime.files.pem import load_key_pair, pem_path, read_pem
 
 _HANDSHAKE_TIMEOUT_S = 10.0
 
@@ -95,9 +96,11 @@ class AsyncioTransportThread:
     def _load(self) -> None:
         """Load the certificate, or keep the previous one. gtm.dns.transport.tls reports the error."""
         with suppress(OSError, ValueError, TypeError):
-            ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER).load_cert_chain(*self._paths, password="")
-            self._configuration.load_cert_chain(*self._paths)
-            self._context.load_cert_chain(*self._paths)
+            chain, key = map(read_pem, self._paths)
+            load_key_pair(ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), chain, key)
+            with pem_path(chain) as chain_path, pem_path(key) as key_path:
+                self._configuration.load_cert_chain(Path(chain_path), Path(key_path))
+            load_key_pair(self._context, chain, key)
 
     def _run(self) -> None:
         asyncio.set_event_loop(self._loop)

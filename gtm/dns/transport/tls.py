@@ -13,6 +13,7 @@ from gtm.dns.protocol.edns import PADDING, has_option, option_to_wire
 from gtm.dns.protocol.message import HEADER, RRType, question_from_wire, records_from_wire
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.changes import WatchedFiles
+from gtm.runtime.files.pem import load_key_files
 
 _PADDING_BLOCK_BYTES = 468
 """Responses are padded to a multiple of this many bytes (RFC 8467 section 4.1)."""
@@ -92,7 +93,7 @@ class ReloadingCertificate:
         context.options |= ssl.OP_NO_RENEGOTIATION
         context.set_alpn_protocols(["dot"])
         try:
-            context.load_cert_chain(certificate, key, password="")
+            load_key_files(context, certificate, key)
         except ssl.SSLError as error:
             text = f"{certificate} and {key}: {error.reason or error}; use a PEM chain and an unencrypted key"
             raise ConfigError([text]) from error

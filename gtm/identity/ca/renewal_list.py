@@ -15,8 +15,8 @@ from gtm.identity.ca.operations import CLUSTER_AGENT, KINDS
 from gtm.identity.spiffe_id import AGENT, BUNDLE, DNS, ETCD, GATEWAY, MANAGER
 from gtm.identity.svid import check_leaf, load_pem_chain
 from gtm.model.errors import ConfigError, WireError
-from gtm.runtime.files.encoding import decode_lines
 from gtm.runtime.files.owned_directory import open_directory
+from gtm.runtime.files.pem import read_pem
 
 log = structlog.get_logger()
 
@@ -42,7 +42,7 @@ def listed_certificates(ca_directory: Path) -> Iterator[tuple[Path, x509.Certifi
     """Yield the listed process certificates. Logs and skips any other entry."""
     for path in sorted((ca_directory / LIST_DIRECTORY).glob("*.pem")):
         try:
-            leaf = load_pem_chain(decode_lines(path.read_bytes()).encode())[0]
+            leaf = load_pem_chain(read_pem(path))[0]
             if not is_process_certificate(leaf):
                 raise WireError("only the identities of gtm's processes are renewed")
         except (OSError, ValueError, WireError) as error:

@@ -19,6 +19,7 @@ from gtm.identity.spiffe_id import SpiffeId, allow_exactly, gateway_id, gateway_
 from gtm.identity.svid import check_leaf, check_validity, load_certificate
 from gtm.identity.trust_bundle import Bundle
 from gtm.model.errors import ConfigError, WireError
+from gtm.runtime.files.pem import load_ca_file
 
 __all__ = [
     "Identity",
@@ -109,7 +110,7 @@ def bundle_client_context(bundle_path: Path, *server_kinds: str) -> ssl.SSLConte
     context.minimum_version = ssl.TLSVersion.TLSv1_3
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     try:
-        context.load_verify_locations(cafile=bundle_path)
+        load_ca_file(context, bundle_path)
     except (ssl.SSLError, OSError) as error:
         raise ConfigError([f"{bundle_path}: contains no usable CA certificates: {error}"]) from error
 

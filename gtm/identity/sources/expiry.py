@@ -16,6 +16,7 @@ from msgspec.structs import replace
 from gtm.identity.svid import certificate_trust_domains, chains_to_anchor, load_certificate, load_pem_chain
 from gtm.model.errors import ConfigError, StoreUnavailable, WireError
 from gtm.model.expiry import CertificateDates, CertificateUse
+from gtm.runtime.files.pem import load_key_files, read_pem
 from gtm.runtime.waiting import cancel_and_wait
 
 _HANDSHAKE_TIMEOUT_S = 5.0
@@ -50,7 +51,7 @@ def chain_dates(name: str, chain_pem: bytes, bundle_pem: bytes = b"") -> tuple[C
 def file_dates(name: str, chain: Path, bundle: Path | None = None) -> tuple[CertificateDates, ...]:
     """Like `chain_dates`. Unreadable files have no dates, and the code that uses them reports why."""
     try:
-        return chain_dates(name, chain.read_bytes(), bundle.read_bytes() if bundle else b"")
+        return chain_dates(name, read_pem(chain), read_pem(bundle) if bundle else b"")
     except (OSError, WireError):
         return ()
 
@@ -59,7 +60,7 @@ def public_dates(process: str, chains: Iterable[Path | None]) -> Iterator[Certif
     """Yield the dates of server certificates. A public chain may hold an expired cross-signed root."""
     for chain in filter(None, chains):
         with suppress(OSError, WireError):
-            leaf = load_pem_chain(chain.read_bytes())[0]
+            leaf = load_pem_chain(read_pem(chain))[0]
             dates = CertificateDates.of_leaf(f"{process} ({chain})", _start_s(leaf), _end_s(leaf))
             yield replace(dates, use=CertificateUse.PUBLIC)
 
@@ -74,7 +75,7 @@ async def etcd_dates(
     context.verify_mode = ssl.CERT_NONE
     with suppress(OSError, ValueError, WireError):
         if certificate:
-            context.load_cert_chain(certificate, key)
+            load_key_files(context, certificate, key)
         url = urlsplit(endpoint if "//" in endpoint else f"//{endpoint}")
         async with asyncio.timeout(_HANDSHAKE_TIMEOUT_S):
             _, writer = await asyncio.open_connection(url.hostname, url.port, ssl=context)

@@ -35,7 +35,7 @@ from gtm.renewal.signer.offers import (
 )
 from gtm.renewal.signer.protocol import DEFAULT_PORT, TIMEOUT_S, RenewalRequest, RenewalResponse, encode_line
 from gtm.renewal.tie_breaker_request import REISSUE_ADVICE
-from gtm.runtime.files.encoding import decode_lines
+from gtm.runtime.files.encoding import read_text
 from gtm.runtime.files.owned_directory import OwnedDirectory, open_directory
 from gtm.runtime.retry import Backoff
 from gtm.settings.address import DialAddress
@@ -81,7 +81,7 @@ async def renew_machine(directory: Path) -> RenewalReport:
 def _read_signers(path: Path) -> list[DialAddress]:
     advice = "list the machines that run gtm-signer, one HOST or HOST:PORT on each line"
     try:
-        lines = decode_lines(path.read_bytes()).splitlines()
+        lines = read_text(path).splitlines()
         signers = [_signer_address(word) for line in lines for word in line.partition("#")[0].split()]
     except FileNotFoundError as error:
         if (path.parent / "witness" / CHAIN).exists():

@@ -1,15 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Decodes text files as editors and shells save them. Does no IO."""
+"""Decodes every text file that users write, secrets included, however an editor or a shell saved it."""
 
-import codecs
+from pathlib import Path
+
+import webencodings
 
 
-def decode_text(data: bytes) -> str:
-    """Decode UTF-8, or UTF-16 with a byte order mark, and drop the mark. Raises UnicodeDecodeError."""
-    is_utf16 = data.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    return data.decode("utf-16" if is_utf16 else "utf-8-sig")
+def decode_text(data: bytes, errors: str = "strict") -> str:
+    """Decode UTF-8, or UTF-16 with a byte order mark. The result has no mark, and its lines end with LF.
+
+    `errors` names an error handler of `codecs`. With the default, invalid bytes raise UnicodeDecodeError.
+    """
+    text: str = webencodings.decode(data, webencodings.UTF8, errors)[0]
+    return text.replace("\r\n", "\n").replace("\r", "\n")
+
+
+def read_text(path: Path, errors: str = "strict") -> str:
+    """Return `decode_text` of a whole file. Also raises OSError."""
+    return decode_text(path.read_bytes(), errors)
 
 
 def decode_lines(data: bytes) -> str:
-    """Like `decode_text`, and translate line endings as a file in text mode does."""
-    return decode_text(data).replace("\r\n", "\n").replace("\r", "\n")
+    return decode_text(data)

@@ -7,13 +7,12 @@ presents its self-signed certificate, and trusts only that certificate.
 
 import datetime as dt
 import hashlib
-import os
 import ssl
-import tempfile
 from pathlib import Path
 
 from gtm.model.errors import ConfigError
-from gtm.runtime.files.encoding import decode_lines
+from gtm.runtime.files.encoding import decode_text
+from gtm.runtime.files.pem import load_key_pair
 
 _MIN_LENGTH, _MAX_LENGTH = 32, 4096
 _MIN_DISTINCT = 8
@@ -32,7 +31,7 @@ def read_secret(path: Path) -> bytes:
     except OSError as cause:
         raise error(f"cannot be read ({cause.strerror})") from cause
     try:
-        secret = decode_lines(content).encode().strip()
+        secret = decode_text(content).encode().strip()
     except UnicodeError:  # Random bytes are a secret too.
         secret = content.strip()
     if len(content) > _MAX_LENGTH:
@@ -51,16 +50,11 @@ def tls_contexts(secret: bytes) -> tuple[ssl.SSLContext, ssl.SSLContext]:
     server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     server.num_tickets = 0
     client.check_hostname = False  # All nodes have the same certificate.
-    # `ssl` loads keys only from files.
-    in_memory = hasattr(os, "memfd_create")
-    with os.fdopen(os.memfd_create("key"), "wb") if in_memory else tempfile.NamedTemporaryFile() as file:
-        file.write(certificate + key)
-        file.flush()
-        for context in (server, client):
-            context.minimum_version = ssl.TLSVersion.TLSv1_3
-            context.verify_mode = ssl.CERT_REQUIRED
-            context.load_verify_locations(cadata=certificate.decode())
-            context.load_cert_chain(f"/proc/self/fd/{file.fileno()}" if in_memory else file.name)
+    for context in (server, client):
+        context.minimum_version = ssl.TLSVersion.TLSv1_3
+        context.verify_mode = ssl.CERT_REQUIRED
+        context.load_verify_locations(cadata=certificate.decode())
+        load_key_pair(context, certificate, key)
     return server, client
 
 

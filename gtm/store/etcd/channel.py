@@ -20,6 +20,8 @@ from prometheus_client import CollectorRegistry, Counter, Gauge, Histogram
 
 from gtm.model.errors import RecordError, StoreUnavailable
 from gtm.runtime.files.changes import file_change_stamp
+from gtm.runtime.files.encoding import read_text
+from gtm.runtime.files.pem import read_pem
 from gtm.runtime.retry import Backoff
 from gtm.runtime.waiting import cancel_and_wait
 from gtm.store.etcd.error_codes import (
@@ -425,10 +427,13 @@ class EtcdChannelPool:
     def _login_request(self) -> object:
         password_file = self.options.password_file
         try:
-            password = password_file.read_text().rstrip("\n") if password_file else ""
+            password = read_text(password_file).rstrip("\n") if password_file else ""
         except OSError as error:
             text = f"etcd: password file {password_file}: {error.strerror}"
             raise AttemptFailed(EtcdErrorClass.REFUSED, text) from error
+        except UnicodeDecodeError:
+            text = f"etcd: password file {password_file}: is not UTF-8 text"
+            raise AttemptFailed(EtcdErrorClass.REFUSED, text) from None
         return etcdrpc.AuthenticateRequest(name=self.options.username, password=password)
 
     async def _authenticate(self) -> None:
@@ -451,7 +456,7 @@ class EtcdChannelPool:
         if self._tls_pems and versions == self._tls_file_versions:
             return
         try:
-            pems = tuple(path.read_bytes() if path else None for path in paths)
+            pems = tuple(read_pem(path) if path else None for path in paths)
         except OSError as error:
             if self._tls_pems:
                 return

@@ -11,6 +11,7 @@ import aiohttp
 from etcd3 import etcdrpc
 
 from gtm.model.errors import StoreUnavailable
+from gtm.runtime.files.pem import load_key_files
 from gtm.store.etcd.channel import EtcdChannelPool, EtcdClientConfig
 
 
@@ -55,7 +56,7 @@ async def _is_served(peer_url: str, options: EtcdClientConfig) -> bool:
     context.verify_mode = ssl.CERT_NONE
     try:
         if options.tls and options.tls.certificate:
-            context.load_cert_chain(options.tls.certificate, options.tls.key)
+            load_key_files(context, options.tls.certificate, options.tls.key)
         async with (
             aiohttp.ClientSession(timeout=aiohttp.ClientTimeout(options.request_timeout_s)) as session,
             session.get(f"{peer_url}/version", ssl=context, allow_redirects=False) as response,

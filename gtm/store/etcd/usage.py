@@ -15,6 +15,7 @@ from etcd3 import etcdrpc
 from google.protobuf.unknown_fields import UnknownFieldSet
 
 from gtm.model.errors import StoreUnavailable
+from gtm.runtime.files.pem import load_ca_file, load_key_files
 from gtm.store.etcd.channel import EtcdChannelPool
 from gtm.store.etcd.error_codes import Denied
 from gtm.store.etcd.space import DatabaseUsage
@@ -113,7 +114,7 @@ class UsageReader:
         if files is None:
             return True
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.load_verify_locations(files.ca)
+        load_ca_file(context, files.ca)
         if files.certificate:
-            context.load_cert_chain(files.certificate, files.key)
+            load_key_files(context, files.certificate, files.key)
         return context

@@ -30,6 +30,7 @@ from gtm.federation.fetch import BundleEndpointConfig, FetchFailed, fetch_bundle
 from gtm.identity.spiffe_id import SpiffeId
 from gtm.identity.trust_bundle import Bundle
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable, WireError
+from gtm.runtime.files.encoding import read_text
 
 if TYPE_CHECKING:
     from gtm.model.document import Federation
@@ -146,7 +147,7 @@ async def check(
         federations += [document for document in documents if isinstance(document, Federation)]
     if errors or not federations:
         raise ConfigError(errors or [f"{', '.join(map(str, files))}: no Federation resource found"])
-    endpoint_bundle_text = endpoint_bundle.read_text(encoding="utf-8") if endpoint_bundle else None
+    endpoint_bundle_text = read_text(endpoint_bundle, errors="replace") if endpoint_bundle else None
     rows = await asyncio.gather(
         *(_check_federation(document, endpoint_bundle_text) for document in federations)
     )

@@ -31,7 +31,7 @@ from gtm.cli.render.forecasts import problems_of, show_problems, show_whole_fore
 from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import parse_duration
-from gtm.runtime.files.encoding import decode_lines
+from gtm.runtime.files.encoding import decode_text
 from gtm.settings.yaml_parser import parse_yaml_or_json
 
 EXTRA_TIMEOUT_S = 120.0
@@ -242,9 +242,7 @@ def _progress(scenario_count: int) -> Iterator[Callable[[int], None]]:
 def _read_demand(path: Path) -> dict[str, dict[str, float]]:
     """Read requests per second by service and source. Raises ConfigError with every error in the file."""
     try:
-        text = decode_lines(
-            typer.get_binary_stream("stdin").read() if str(path) == "-" else path.read_bytes()
-        )
+        text = decode_text(typer.get_binary_stream("stdin").read() if str(path) == "-" else path.read_bytes())
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError([f"--demand {path}: can't be read: {error}"]) from error
     documents, syntax_errors = parse_yaml_or_json(text)

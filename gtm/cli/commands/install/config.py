@@ -18,6 +18,7 @@ from gtm.dns.transport.tls import ReloadingCertificate
 from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.manager.settings import ManagerSettings
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.encoding import read_text
 from gtm.settings.load import LoadedSettings, check_files, ignored_variable_warnings, load_with_origins
 
 app = typer.Typer(no_args_is_help=True)
@@ -101,7 +102,7 @@ def _load(settings_file: Path) -> LoadedSettings[ManagerSettings]:
 def _wrong_file_hint(file: Path) -> str:
     """Return a hint if the file has resources or belongs to an agent, or '' if it could be a manager's."""
     try:
-        first_document = next(yaml.safe_load_all(file.read_text(encoding="utf-8")), None)
+        first_document = next(yaml.safe_load_all(read_text(file)), None)
     except (OSError, ValueError, yaml.YAMLError):
         return ""
     keys = set(first_document) if isinstance(first_document, dict) else set()

@@ -22,6 +22,7 @@ from gtm.forecast.steps import HISTORY_DAYS, HISTORY_STEPS, MAX_HORIZON_S, STEP_
 from gtm.model.errors import ConfigError, GtmError
 from gtm.model.ids import UnixTime
 from gtm.model.report import MAX_REQUEST_RATE
+from gtm.runtime.files.encoding import read_text
 from gtm.runtime.files.web_pki import web_pki_context
 
 _MAX_BYTES = 64 << 20
@@ -120,7 +121,7 @@ def _read_csv_samples(path: Path, rate_column_title: str, timezone: str) -> _Req
 
 
 def _read_prometheus_token(path: Path) -> str:
-    token = path.read_text(encoding="utf-8-sig", errors="replace").strip()
+    token = read_text(path, errors="replace").strip()
     if not (token and token.isascii() and token.isprintable()):
         raise ConfigError([f"--prometheus-token-file: {path} must hold one line with the token"])
     return token

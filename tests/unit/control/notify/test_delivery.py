@@ -89,7 +89,9 @@ async def test_files_are_read_as_people_save_them_and_again_for_each_attempt(tmp
 
 
 @pytest.mark.parametrize("file", ["ops.url", "ops.secret"])
-@pytest.mark.parametrize("content", [b"", f"{TOKEN}!".encode(), SECRET.encode("utf-16"), b"A" * 20_000])
+@pytest.mark.parametrize(
+    "content", [b"", f"{TOKEN}!".encode(), f"{SECRET}é".encode("latin-1"), b"A" * 20_000]
+)
 def test_a_bad_file_is_named_but_not_quoted(tmp_path, file, content):
     client = webhook(tmp_path, "http://127.0.0.1/")
     (tmp_path / file).write_bytes(content)
