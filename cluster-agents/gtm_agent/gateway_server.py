@@ -141,6 +141,6 @@ class GatewayServer:
         self.replicas[gateway_of(node_id)].record_backend_traffic(node_id, load.backend_traffic)
         self.replicas[gateway_of(node_id)].record_ejected(node_id, load.ejected_by_service)
         self.replicas[gateway_of(node_id)].record_workers(node_id, load.workers)
-        self.replicas[gateway_of(node_id)].record_denied_ports(node_id, load.denied_ports)
+        self.replicas[gateway_of(node_id)].record_denials(node_id, load)
         for callback in self.load_callbacks:
             callback(load)

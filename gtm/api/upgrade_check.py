@@ -4,18 +4,24 @@
 The check runs in the client, because the managers of the previous release do not know its rules.
 """
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from dataclasses import replace
 
 import msgspec
 
 from gtm import __version__
 from gtm.api.client import ApiClient
+from gtm.api.vm_gateways import read_vm_gateway_addresses
 from gtm.model.document import Document, GlobalService
+from gtm.model.ids import ServiceKey
 from gtm.model.release import release_of
+from gtm.model.report import ServiceReport
+from gtm.policy.closed_access.private_ranges import find_public_clusters
 from gtm.policy.closed_access.record import ClosedAccess
-from gtm.policy.closed_access.report import unaccepted_closed_access
+from gtm.policy.closed_access.report import is_in_effect, unaccepted, unaccepted_closed_access
+from gtm.policy.costs.callers import is_client_only
 from gtm.policy.multicluster.implicit_services import IMPLIED_BY_ANNOTATION
-from gtm.policy.translate.document_set import build_document_set
+from gtm.policy.translate.document_set import GatewayUse, build_document_set
 from gtm.store import codec
 
 _TIMEOUT_S = 300.0
@@ -32,13 +38,33 @@ async def runs_older_release(client: ApiClient) -> bool:
     return any(map(is_older_release, [(await client.get("status"))["version"], *versions]))
 
 
-def closed_by_upgrade(documents: Iterable[Document]) -> list[ClosedAccess]:
-    """Of two resources with one name, the later one counts."""
-    by_key = {document.key: document for document in documents}
-    return list(unaccepted_closed_access(build_document_set(list(by_key.values()))))
+async def closed_by_upgrade(client: ApiClient, manifests: Sequence[Document] = ()) -> list[ClosedAccess]:
+    """Check the stored resources alone too, because the fleet runs them until the manifests are applied."""
+    stored = await _stored_documents(client)
+    has_gateways = bool(await client.get("gateways", _TIMEOUT_S))
+    addresses = await read_vm_gateway_addresses(client)
+    found: list[ClosedAccess] = []
+    for documents in (stored, [*stored, *manifests]) if manifests else (stored,):
+        resources = build_document_set(list({document.key: document for document in documents}.values()))
+        resources = replace(resources, gateway_use=GatewayUse(has_gateways=has_gateways))
+        found += unaccepted_closed_access(resources)
+        found += unaccepted(find_public_clusters(resources, addresses))
+    affected = {service for closed in found for service in closed.services}
+    services = (each for each in stored if isinstance(each, GlobalService) and each.service in affected)
+    use = GatewayUse(has_gateways=has_gateways, bypassing_services=await _bypassing(client, services))
+    return [closed for closed in found if is_in_effect(closed, use)]
 
 
-async def stored_documents(client: ApiClient) -> list[Document]:
+async def _bypassing(client: ApiClient, services: Iterable[GlobalService]) -> frozenset[ServiceKey]:
+    planned, bypassing = (await client.get("plan", _TIMEOUT_S))["services"], set()
+    for service in (each for each in services if str(each.service) in planned):
+        reports = (await client.get(f"services/{service.service}", _TIMEOUT_S))["reports"]
+        if is_client_only(service.spec, msgspec.convert(reports, dict[str, ServiceReport]).values()):
+            bypassing.add(service.service)
+    return frozenset(bypassing)
+
+
+async def _stored_documents(client: ApiClient) -> list[Document]:
     """Decode a backup as a manager would, because the loader may reject a resource that is stored."""
     records = (await client.get("backup", _TIMEOUT_S))["records"]
     stored = [codec.decode(key, msgspec.json.encode(record)) for key, record in records.items()]

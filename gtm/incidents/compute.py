@@ -8,6 +8,7 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from gtm.incidents._caller_outages import with_caller_outages
+from gtm.incidents._closed_access import with_closed_access
 from gtm.incidents._failed_calls import with_failed_calls
 from gtm.incidents._lockouts import lockout_incidents
 from gtm.incidents._never_worked import with_never_worked
@@ -66,6 +67,7 @@ _PER_SERVICE_KINDS = frozenset(
         "active-down",
         "active-closed",
         "port-closed",
+        "access-closed",
         "switchover-unfinished",
         "several-leaders",
         "no-leader",
@@ -131,6 +133,12 @@ def compute_incidents(
         *late_check_incidents(world, process_facts),
         *certificate_incidents(world, process_facts),
         *stored(server_certificate_incidents(world, process_facts.unix_time_s)),
+    ]
+    # Without etcd, the gateways' reports are out of date.
+    known_ids = {incident.id for incident in incidents}
+    incidents = [
+        incident if is_connected or incident.id in known_ids else _as_last_known(incident)
+        for incident in with_closed_access(incidents, world, plan)
     ]
     unique = {incident.id: with_never_worked(incident, world, plan) for incident in incidents}
     ordered = sorted(_with_unix_start_times(unique.values(), world, process_facts), key=_urgency)

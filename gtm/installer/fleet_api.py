@@ -119,7 +119,9 @@ class FleetApi:
 
         return await self._call(read)
 
-    async def require_no_new_incident(self, cluster_name: str, known_incidents: PreUpgradeIncidents) -> None:
+    async def require_no_new_incident(
+        self, cluster_name: str, known_incidents: PreUpgradeIncidents, accepted_causes: Collection[str] = ()
+    ) -> None:
         """Return after `incident_free_s` with only known incidents.
 
         Raises InstallError if a new one persists.
@@ -128,7 +130,8 @@ class FleetApi:
         async def observe(client: ApiClient) -> str:
             quiet_until = time.monotonic() + self.incident_free_s
             while True:
-                if summaries := new_incident_summaries(await _status(client), known_incidents):
+                status = await _status(client)
+                if summaries := new_incident_summaries(status, known_incidents, accepted_causes):
                     return f"new incident after the upgrade of {cluster_name}: {'; '.join(summaries)}"
                 if time.monotonic() >= quiet_until:
                     return ""

@@ -1,12 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Tells the incidents that an upgrade may have caused from those that were there before. Pure."""
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 
 import msgspec
 
 from gtm.model.ids import PlanTime, Sentence
 from gtm.model.incident import Incident
+from gtm.policy.closed_access.record import INCIDENT_KIND
 
 _UNRELATED_KINDS = frozenset(
     {
@@ -60,7 +61,16 @@ def _describes_resources(incident: Incident) -> bool:
     )
 
 
-def new_incident_summaries(status: FleetIncidentStatus, baseline: PreUpgradeIncidents) -> list[str]:
+def _is_accepted(incident: Incident, accepted_causes: Collection[str]) -> bool:
+    """The incident that folds the excess has no cause, but ten others of its kind have one."""
+    if incident.kind != INCIDENT_KIND or not accepted_causes:
+        return False
+    return incident.id.split("/")[1] in {*accepted_causes, "more"}
+
+
+def new_incident_summaries(
+    status: FleetIncidentStatus, baseline: PreUpgradeIncidents, accepted_causes: Collection[str] = ()
+) -> list[str]:
     if status.incidents is None:
         return [alert for alert in status.alarms if alert not in baseline.incident_ids]
     return [
@@ -68,6 +78,7 @@ def new_incident_summaries(status: FleetIncidentStatus, baseline: PreUpgradeInci
         for incident in status.incidents
         if incident.id not in baseline.incident_ids
         and not incident.has_never_worked
+        and not _is_accepted(incident, accepted_causes)
         and not _describes_resources(incident)
         and (incident.started_s is None or incident.started_s >= baseline.unreported_until_s)
     ]

@@ -79,6 +79,7 @@ class FleetApplyOptions:
     wait_for_ready: bool = True
     force: bool = False
     forgotten_clusters: frozenset[str] = frozenset()
+    accepted_causes: frozenset[str] = frozenset()
 
     @property
     def changes_workloads(self) -> bool:

@@ -58,7 +58,9 @@ async def _upgrade_release(
         await installation.wait_until_ready(cluster, release)
         if is_checked:
             await installation.api.require_no_new_incident(
-                cluster.name, installation.known_incidents or PreUpgradeIncidents()
+                cluster.name,
+                installation.known_incidents or PreUpgradeIncidents(),
+                installation.options.accepted_causes,
             )
         if release == MANAGER:
             await check_members(installation)

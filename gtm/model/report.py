@@ -383,3 +383,5 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """The most worker threads that a replica runs, or 0 if none has reported them."""
     denied_ports: tuple[PortNumber, ...] = ()
     """The egress and private TCP ports that keep closing connections from outside the private ranges."""
+    denied_services: dict[str, tuple[ServiceName, ...]] = {}
+    """By `Denial`, up to 200 services whose calls the gateway itself keeps ending in that way."""

@@ -112,6 +112,8 @@ class ReplicaPipeline:
             self._add_internal_hops,
             # This moves the TCP proxies' settings to ECDS, where the passes above would not find them.
             capabilities.keep_sessions,
+            # This edits the settings in ECDS, so that its logger drains no listener.
+            capabilities.count_denied_connections,
             # Gates and hops change endpoint metadata, and only the final values need a pin.
             self._pin_metadata,
             # No pass above applies to the check's own listeners.

@@ -33,6 +33,7 @@ def test_leaving_out_a_replica_pass_changes_a_golden_file(step_name):
     case = {
         "_add_gates": "single-active-closed",
         "_announce_checks": "tcp-denied-address",
+        "count_denied_connections": "tcp-denied-address",
         "remove_missing_loggers": "agent-to-envoy",
     }.get(step_name, "base")
     assert output_without(case, None) == outputs(case)[1]

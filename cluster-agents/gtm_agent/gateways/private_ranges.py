@@ -1,12 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Follows the private ranges that the Cluster lists, and tracks the ports that deny other callers.
+"""Follows the private ranges that the Cluster lists.
 
 The agent reads the Cluster from etcd, so the restriction does not depend on a manager's release. It saves the
 list, so that a restart without etcd locks out no listed caller.
 """
 
 import asyncio
-from collections import Counter, deque
 from collections.abc import Callable
 from pathlib import Path
 
@@ -23,7 +22,6 @@ FILE_NAME = "private-ranges"
 FIRST_READ_TIMEOUT_S = 10.0
 """Without a saved list, gateways keep their configuration for this long while the agent waits for etcd."""
 _POLL_INTERVAL_S = 1.0
-_WINDOW_REPORTS, _MIN_DENYING_REPORTS = 12, 3
 
 
 class PrivateRangesWatcher:
@@ -68,22 +66,3 @@ class PrivateRangesWatcher:
             self._saved = ranges
         except OSError as error:
             _log.error("private_ranges_not_saved", reason=str(error))
-
-
-class DeniedPorts:
-    """The ports of one Envoy that keep closing connections from outside the private ranges.
-
-    A burst, such as a port scan, does not count. A port stays listed until a minute of reports has no denial,
-    which also limits the writes to etcd that a stranger can cause.
-    """
-
-    def __init__(self) -> None:
-        self._reports: deque[frozenset[int]] = deque(maxlen=_WINDOW_REPORTS)
-        self.ports: tuple[int, ...] = ()
-
-    def record(self, denied_ports: frozenset[int]) -> None:
-        self._reports.append(denied_ports)
-        counts = Counter(port for report in self._reports for port in report)
-        self.ports = tuple(
-            port for port in sorted(counts) if counts[port] >= _MIN_DENYING_REPORTS or port in self.ports
-        )

@@ -20,7 +20,9 @@ from gtm.xds.pipeline import add_runtime_layer
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import LISTENER, RUNTIME, XdsSnapshot
 from gtm.xds.resources.names import BACKEND_TRAFFIC
+from gtm.xds.server.load_reports import GatewayLoad
 from gtm.xds.server.snapshot_cache import SnapshotCache
+from gtm_agent.gateways.denials import services_by_denial
 from gtm_agent.gateways.session import GatewaySession, ServicesByListener
 
 _MAX_BUSY_SERVICES = 100
@@ -100,6 +102,12 @@ class GatewayReplicas:
             backend_traffic=self._drained_traffic(),
             workers=max(status.workers for status in statuses),
             denied_ports=tuple(sorted({port for status in statuses for port in status.denied_ports})),
+            denied_services=services_by_denial(
+                (denial, service)
+                for status in statuses
+                for denial, services in status.denied_services.items()
+                for service in services
+            ),
         )
 
     def _drained_traffic(self) -> dict[str, SideTraffic]:
@@ -229,9 +237,9 @@ class GatewayReplicas:
         if node_id in self._sessions:
             self._sessions[node_id].record_workers(workers)
 
-    def record_denied_ports(self, node_id: str, denied_ports: frozenset[int]) -> None:
+    def record_denials(self, node_id: str, load: GatewayLoad) -> None:
         if node_id in self._sessions:
-            self._sessions[node_id].record_denied_ports(denied_ports)
+            self._sessions[node_id].record_denials(load)
 
     def rejected_resources(self, node_id: str) -> Mapping[tuple[str, str], str]:
         """Return the NACK message of each replaced resource of an Envoy, by type and name."""

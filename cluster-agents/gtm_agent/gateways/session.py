@@ -43,7 +43,8 @@ from gtm.xds.resource import ASSIGNMENT, CLUSTER, ENDPOINT, LISTENER, ROUTE, Xds
 from gtm.xds.resources.listener.drain import has_drain_chain_prefix
 from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS
 from gtm.xds.resources.names import INTERNAL_LISTENERS, ListenerName
-from gtm_agent.gateways.private_ranges import DeniedPorts
+from gtm.xds.server.load_reports import GatewayLoad
+from gtm_agent.gateways.denials import RepeatedDenials
 
 _log = structlog.get_logger()
 
@@ -115,7 +116,7 @@ class GatewaySession:
         self._traffic_by_listener: Mapping[str, SideTraffic] = {}
         self._ejected: dict[str, int] = {}
         self._workers = 0
-        self._denied = DeniedPorts()
+        self._denied = RepeatedDenials()
         self.status = GatewayStatus(connected=False, since_s=round(time.time(), 3))
 
     @property
@@ -225,10 +226,8 @@ class GatewaySession:
             self._workers = workers
             self._report_status()
 
-    def record_denied_ports(self, denied_ports: frozenset[int]) -> None:
-        before = self._denied.ports
-        self._denied.record(denied_ports)
-        if self._denied.ports != before:
+    def record_denials(self, load: GatewayLoad) -> None:
+        if self._denied.record(load.denied_ports, load.denials):
             self._report_status()
 
     def _is_drained(self) -> bool:
@@ -345,6 +344,7 @@ class GatewaySession:
             logs_handshakes=self._client.logs_handshakes,
             workers=self._workers,
             denied_ports=self._denied.ports if self._client.connected else (),
+            denied_services=self._denied.services if self._client.connected else {},
         )
         if _sync_state(status) == _sync_state(self.status):
             return status

@@ -9,7 +9,7 @@ from types import SimpleNamespace
 from gtm.model.persistent_map import Map
 from gtm.model.world import World
 from gtm_agent.gateways import private_ranges
-from gtm_agent.gateways.private_ranges import FILE_NAME, DeniedPorts, PrivateRangesWatcher
+from gtm_agent.gateways.private_ranges import FILE_NAME, PrivateRangesWatcher
 from tests.support.waiting import until
 from tests.unit.model.test_private_ranges import stored_cluster
 
@@ -49,11 +49,3 @@ async def test_without_etcd_or_a_usable_file_only_the_default_ranges_apply(tmp_p
     async with watching(tmp_path) as (_, lists):
         await until(lambda: bool(lists))
         assert set(lists) == {()}
-
-
-def test_a_port_is_listed_after_repeated_denials_and_until_they_have_ended():
-    denied, history = DeniedPorts(), []
-    for ports in [{9080, 6432}, {9080}, set(), {9080}, *[set()] * 12]:
-        denied.record(frozenset(ports))
-        history.append(denied.ports)
-    assert history == [()] * 3 + [(9080,)] * 12 + [()]

@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from gtm.api.http.responses import json_response, read_body
 from gtm.control.manager_protocol import Manager
-from gtm.control.writes.findings import findings_of
+from gtm.control.writes.findings import findings_of, gateway_use_of
 from gtm.control.writes.plan_change import with_changes_applied
 from gtm.dns.zones.size_limits import check_zone_sizes
 from gtm.model.ids import DocumentName, RuleId, Sentence
@@ -90,7 +90,11 @@ def analysis_of(world: World, manifest_text: str | None, *, etcd_connected: bool
     )
     proposed = with_changes_applied(world, loaded.documents)
     documents = list(proposed.documents.values())
-    findings = with_dead_ends_as_errors(findings_of(documents, world.created, load_findings=loaded.findings))
+    findings = with_dead_ends_as_errors(
+        findings_of(
+            documents, world.created, load_findings=loaded.findings, gateway_use=gateway_use_of(proposed)
+        )
+    )
     findings += reported_state.reported_findings(world, proposed, etcd_connected=etcd_connected)
     findings += routes_to_fewer_clusters(proposed)
     return Analysis(

@@ -12,7 +12,7 @@ from gtm.control.preview.drains import drain_findings
 from gtm.control.preview.losses import Loss
 from gtm.control.preview.plans import PlannedChange, only_services, plan_change
 from gtm.control.writes.active_records import plan_active_records
-from gtm.control.writes.findings import findings_of
+from gtm.control.writes.findings import findings_of, gateway_use_of
 from gtm.control.writes.proposed_state import states_around
 from gtm.model.document import DestinationRule, Document, VirtualService
 from gtm.model.ids import DocumentKey, ServiceKey
@@ -91,7 +91,9 @@ def _added(old: Iterable[Finding], new: Iterable[Finding]) -> list[Finding]:
 
 
 def _resource_findings(world: World) -> list[Finding]:
-    findings = findings_of(list(world.documents.values()), world.created, changed_documents=())
+    findings = findings_of(
+        list(world.documents.values()), world.created, changed_documents=(), gateway_use=gateway_use_of(world)
+    )
     return [finding for finding in findings if finding.severity is not Severity.INFO]
 
 

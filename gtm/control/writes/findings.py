@@ -9,9 +9,27 @@ from collections.abc import Mapping, Sequence
 from gtm.dns.tools.check_zone import document_findings
 from gtm.model.document import Document
 from gtm.model.ids import DocumentKey
+from gtm.model.world import World
 from gtm.policy.analysis import rules
+from gtm.policy.costs.callers import clusters_without_callers, is_client_only
 from gtm.policy.finding import Finding
+from gtm.policy.translate.document_set import GatewayUse
 from gtm.xds.translator.patch_findings import patch_findings
+
+
+def gateway_use_of(world: World) -> GatewayUse:
+    """A fleet whose agents have not reported yet may get gateways, unless all its clusters have targets."""
+    if world.profiles:
+        has_gateways = len(clusters_without_callers(world)) < len(world.profiles)
+    else:
+        names = world.cluster_names()
+        has_gateways = not names or not world.agentless_clusters().issuperset(names)
+    bypassing = frozenset(
+        key
+        for key, service in world.global_services().items()
+        if is_client_only(service.spec, world.services.get(key, {}).values())
+    )
+    return GatewayUse(has_gateways=has_gateways, bypassing_services=bypassing)
 
 
 def findings_of(
@@ -20,12 +38,13 @@ def findings_of(
     *,
     load_findings: Sequence[Finding] = (),
     changed_documents: Sequence[Document] | None = None,
+    gateway_use: GatewayUse | None = None,
 ) -> list[Finding]:
     """Return `load_findings`, followed by the findings that need only the resources.
 
     Parsing a zone is slow, so only the zones in `changed_documents` are checked, or all zones if
     `changed_documents` is None.
     """
-    findings = [*load_findings, *rules.analyze(documents, create_revisions)]
+    findings = [*load_findings, *rules.analyze(documents, create_revisions, gateway_use)]
     findings += document_findings(documents if changed_documents is None else changed_documents, findings)
     return [*findings, *patch_findings(documents, create_revisions)]

@@ -10,7 +10,7 @@ from dataclasses import dataclass, replace
 from gtm.control.writes.active_records import plan_active_records
 from gtm.control.writes.check_secrets import check_secret_owners
 from gtm.control.writes.file_ownership import keys_left_out
-from gtm.control.writes.findings import findings_of
+from gtm.control.writes.findings import findings_of, gateway_use_of
 from gtm.control.writes.restrictions import check_restrictions
 from gtm.control.writes.transactions import check_not_emptying, is_missing_from_store
 from gtm.control.writes.version_gate import check_running_processes
@@ -110,7 +110,12 @@ def prepare(
     changed_documents = [
         document for document in documents if current_documents.get(document.key) != document
     ]
-    new_findings = findings_of(list(merged.values()), world.created, changed_documents=changed_documents)
+    new_findings = findings_of(
+        list(merged.values()),
+        world.created,
+        changed_documents=changed_documents,
+        gateway_use=gateway_use_of(new_world),
+    )
     active = plan_active_records(world, documents, keys_to_delete)
     new_findings += [*active.errors, *active.findings, *_leftover_record_warnings(world, keys_to_delete)]
     new_findings += check_running_processes(world, documents)

@@ -7,6 +7,7 @@ in a fleet without gateways other controllers enforce it.
 
 from collections.abc import Iterator
 
+from gtm.control.writes.findings import gateway_use_of
 from gtm.model.document import DestinationRule, GlobalService
 from gtm.model.document.external_service import ExternalHostService
 from gtm.model.document.istio.destination_rule import index_rules_by_host, rules_for
@@ -19,7 +20,6 @@ from gtm.policy.closed_access.restrictions import (
     find_unmet_tls,
     served_services,
 )
-from gtm.policy.costs.callers import clusters_without_callers
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.index.hosts import host_covers
 from gtm.policy.translate.document_set import DocumentSet, build_document_set
@@ -27,7 +27,7 @@ from gtm.policy.translate.document_set import DocumentSet, build_document_set
 
 def check_restrictions(world: World, new_world: World) -> list[Finding]:
     """Return an error for each such restriction that `new_world` adds."""
-    if world.profiles and len(clusters_without_callers(world)) == len(world.profiles):
+    if not gateway_use_of(new_world).has_gateways:
         return []
     resources = _resources(new_world)
     errors = _closing_restrictions(resources)

@@ -70,7 +70,7 @@ from gtm.policy.index.port_owners import conflicting_ports, listeners_with_shado
 from gtm.policy.loader.locality_rules import find_unused_rules
 from gtm.policy.translate.authorization import check_security_policies
 from gtm.policy.translate.authorization_tcp import check_connection_policies
-from gtm.policy.translate.document_set import DocumentSet, build_document_set
+from gtm.policy.translate.document_set import DocumentSet, GatewayUse, build_document_set
 from gtm.policy.translate.peer_authentication import check_peer_authentications, check_strict_mtls_conflicts
 from gtm.policy.translate.service_entry import check_service_entries, translate_service_entries
 from gtm.policy.translate.sidecar_ingress import check_sidecar_ingress
@@ -82,7 +82,9 @@ from gtm.settings.validation_errors import suggest_name
 
 
 def analyze(
-    documents: Sequence[Document], create_revisions: Mapping[DocumentKey, int] | None = None
+    documents: Sequence[Document],
+    create_revisions: Mapping[DocumentKey, int] | None = None,
+    gateway_use: GatewayUse | None = None,
 ) -> list[Finding]:
     """Run every rule on `documents` and return the findings, errors first.
 
@@ -91,7 +93,7 @@ def analyze(
     """
     revisions = create_revisions or {}
     ordered = sorted(documents, key=lambda document: (revisions.get(document.key, 1 << 62), document.key))
-    resources = build_document_set(ordered)
+    resources = replace(build_document_set(ordered), gateway_use=gateway_use or GatewayUse())
     return sort_by_severity(
         replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(resources)
     )

@@ -42,12 +42,23 @@ def find_public_clusters(
 def find_denying_clusters(
     resources: DocumentSet, statuses_by_cluster: Mapping[ClusterName, Iterable[GatewayStatus]]
 ) -> Iterator[ClosedAccess]:
-    """Report the clusters whose gateways keep closing connections. Each record shows denied calls."""
+    """Report the clusters whose gateways keep closing connections, until they list ranges.
+
+    Scanners never stop, so once a Cluster lists its callers, the others count as strangers. The further ports
+    of a public service have the cause `private-port` instead.
+    """
+    of_public_services = {
+        port.dedicated_gateway_port
+        for each in resources.proxied
+        if each.spec.hosts
+        for port in each.spec.ports
+    }
     for name, statuses in sorted(statuses_by_cluster.items()):
-        ports = sorted({port for status in statuses if status.connected for port in status.denied_ports})
-        if ports and name in resources.clusters:
+        denied = {port for status in statuses if status.connected for port in status.denied_ports}
+        cluster, ports = resources.clusters.get(name), sorted(denied - of_public_services)
+        if ports and cluster and not cluster.private_ranges:
             yield _closed_access(
-                resources.clusters[name],
+                cluster,
                 f"the gateways of {name} keep closing connections to port {', '.join(map(str, ports))}, "
                 "because the callers are outside the private ranges",
             )
@@ -61,4 +72,5 @@ def _closed_access(cluster: Cluster, message: str) -> ClosedAccess:
         message=message,
         fix=f"list your own callers' ranges in the annotation {PRIVATE_RANGES_ANNOTATION}",
         services=(),
+        clusters=(cluster.metadata.name,),
     )

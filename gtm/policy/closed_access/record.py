@@ -4,7 +4,9 @@
 from dataclasses import dataclass
 
 from gtm.model.document import Document
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ClusterName, ServiceKey
+
+INCIDENT_KIND = "access-closed"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -21,3 +23,9 @@ class ClosedAccess:
     """A change to the resources that the previous release accepts too."""
     services: tuple[ServiceKey, ...]
     """The services under whose names the gateways count the denied calls."""
+    clusters: tuple[ClusterName, ...] = ()
+    """The clusters whose gateways deny the calls, unless all may."""
+
+    @property
+    def incident_id(self) -> str:
+        return f"{INCIDENT_KIND}/{self.cause}/{self.resource.key}"

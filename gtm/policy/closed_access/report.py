@@ -1,19 +1,31 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reports the closed access that no resource's author has accepted. Pure."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.closed_access.table import find_closed_access
 from gtm.policy.finding import Finding, Severity, finding_on
-from gtm.policy.translate.document_set import DocumentSet
+from gtm.policy.translate.document_set import DocumentSet, GatewayUse
 
 ACCEPT_ANNOTATION = "gtm.internal/accept-closed"
 """Lists the causes whose effect on a resource is intended, separated by commas."""
+_CAUSES_IN_SIDECARS = frozenset({"unlisted-ports"})
 
 
 def unaccepted_closed_access(resources: DocumentSet) -> Iterator[ClosedAccess]:
-    for closed in find_closed_access(resources):
+    found = unaccepted(find_closed_access(resources))
+    return (closed for closed in found if is_in_effect(closed, resources.gateway_use))
+
+
+def is_in_effect(closed: ClosedAccess, use: GatewayUse) -> bool:
+    """Return False if gtm's gateways get none of the calls, so that they deny nobody."""
+    is_bypassed = bool(closed.services) and use.bypassing_services.issuperset(closed.services)
+    return closed.cause in _CAUSES_IN_SIDECARS or (use.has_gateways and not is_bypassed)
+
+
+def unaccepted(found: Iterable[ClosedAccess]) -> Iterator[ClosedAccess]:
+    for closed in found:
         accepted = closed.resource.metadata.annotations.get(ACCEPT_ANNOTATION, "")
         if closed.cause not in map(str.strip, accepted.split(",")):
             yield closed

@@ -37,4 +37,5 @@ def find_closed_failovers(resources: DocumentSet) -> Iterator[ClosedAccess]:
                 f"local callers, because DNS can send them the restricted clients of {clients}",
                 fix=f"{fix}, or set residency.{region} to [{remaining}]" if remaining else fix,
                 services=(service.service,),
+                clusters=tuple(name for name, each in regions_by_cluster.items() if each == region),
             )

@@ -37,10 +37,19 @@ from gtm.model.document import (
 )
 from gtm.model.document.cluster import ClusterSpec
 from gtm.model.document_base import LocalityPart, Metadata
-from gtm.model.ids import ClusterName, WitnessName
+from gtm.model.ids import ClusterName, ServiceKey, WitnessName
 from gtm.model.workload_identity import WorkloadTrust, read_workload_trust
 from gtm.policy.translate.egress_gateway import inline_egress_gateway_routes
 from gtm.policy.translate.mixer_quota import MixerResources, read_mixer
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class GatewayUse:
+    """What the clusters' reports show of gtm's gateways. Without reports, they may serve everything."""
+
+    has_gateways: bool = True
+    bypassing_services: frozenset[ServiceKey] = frozenset()
+    """The services that only targets or another controller's ingress serve."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -74,6 +83,7 @@ class DocumentSet:
     sidecars: Sequence[Sidecar] = ()
     workload_identities: Sequence[WorkloadIdentity] = ()
     plugins: Sequence[WasmPlugin] = ()
+    gateway_use: GatewayUse = GatewayUse()
 
     @property
     def target_clusters(self) -> set[str]:

@@ -20,6 +20,7 @@ from envoy.config.accesslog.v3.accesslog_pb2 import (
     ComparisonFilter,
     GrpcStatusFilter,
 )
+from envoy.config.core.v3.extension_pb2 import TypedExtensionConfig
 from envoy.config.listener.v3 import listener_pb2
 from envoy.data.accesslog.v3.accesslog_pb2 import AccessLogType, TcpPeriodic, UpstreamEnd, UpstreamPeriodic
 from envoy.extensions.access_loggers.stats.v3 import stats_pb2
@@ -30,16 +31,16 @@ from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 from gtm.model.document.federation import CALLER_SUFFIX
 from gtm.model.signals import CallerClass
 from gtm.xds.gateway.outside_callers import OUTSIDE_FILTER
-from gtm.xds.resource import LISTENER, Resource, make_resource
+from gtm.xds.resource import EXTENSION_CONFIG, LISTENER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import PEER_LABEL
 from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH
 from gtm.xds.resources.listener.tcp_proxy import GTM_FILTER_PREFIX
 from gtm.xds.resources.names import ERRORS_STAT, LATENCY_STAT, SERIES_TAG, WAITED_MS, ListenerName
 from gtm.xds.resources.proto import pack
-from gtm.xds.resources.telemetry import call_stats, response_stats
+from gtm.xds.resources.telemetry import call_stats, denial_stats, response_stats
 from gtm.xds.resources.telemetry.access_logs_metrics import cel_filter
-from gtm.xds.resources.telemetry.denial_stats import DENIED_PORT_TAG, DENIED_STAT
+from gtm.xds.resources.telemetry.response_stats import CLUSTER_TAG, FLAGS_TAG
 from gtm.xds.server.waiting_attempts import BUCKET_STARTS_MS, SAMPLE_MS
 
 _LOGGER, _CEL = "envoy.access_loggers.stats", "envoy.access_loggers.extension_filters.cel"
@@ -183,15 +184,29 @@ def with_denial_stats(resource: Resource) -> Resource:
     if OUTSIDE_FILTER.encode() not in resource.body:
         return resource
     message = listener_pb2.Listener.FromString(resource.body)
-    logger = _call_logger(
-        DENIED_STAT, {DENIED_PORT_TAG: str(message.address.socket_address.port_value)}, None
-    )
+    tags = {denial_stats.DENIED_PORT_TAG: str(message.address.socket_address.port_value)}
+    logger = _call_logger(denial_stats.DENIED_STAT, tags, None)
     for network_filter in (entry for chain in message.filter_chains for entry in chain.filters):
         proxy = tcp_proxy_pb2.TcpProxy()
         if network_filter.name == OUTSIDE_FILTER and network_filter.typed_config.Unpack(proxy):
             proxy.access_log.append(logger)
             network_filter.typed_config.CopyFrom(pack(proxy))
     return make_resource(LISTENER, resource.name, message)
+
+
+@lru_cache(maxsize=1 << 13)
+def with_connection_denials(resource: Resource) -> Resource:
+    """Count the connections that a service's TCP proxy ends itself. A change by ECDS ends no session."""
+    config, proxy = TypedExtensionConfig.FromString(resource.body), tcp_proxy_pb2.TcpProxy()
+    if not config.typed_config.Unpack(proxy) or names.virtual_host_service(proxy.stat_prefix) is None:
+        return resource
+    tags = {tag: response_stats.FORMAT_BY_TAG[tag] for tag in (CLUSTER_TAG, FLAGS_TAG)}
+    tags[denial_stats.DIALLED_TAG] = proxy.stat_prefix
+    proxy.access_log.append(
+        _call_logger(denial_stats.CONNECTIONS_STAT, tags, _flags(*denial_stats.CONNECTION_FLAGS))
+    )
+    config.typed_config.CopyFrom(pack(proxy))
+    return make_resource(EXTENSION_CONFIG, resource.name, config)
 
 
 @lru_cache(maxsize=1 << 8)

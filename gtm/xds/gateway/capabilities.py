@@ -20,13 +20,14 @@ from gtm.xds.gateway.attempt_stats import (
     can_count_responses,
     with_attempt_stats,
     with_backend_stats,
+    with_connection_denials,
     with_denial_stats,
     with_response_stats,
 )
 from gtm.xds.gateway.connection_limits import PUBLIC_LIMIT, exempt_if_internal
 from gtm.xds.internal_hops import InternalHopInserter
-from gtm.xds.resource import LISTENER, Resource, XdsSnapshot, make_resource
-from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS, keep_tcp_sessions
+from gtm.xds.resource import EXTENSION_CONFIG, LISTENER, Resource, XdsSnapshot, make_resource
+from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS, is_session_config, keep_tcp_sessions
 from gtm.xds.resources.names import BACKEND_TRAFFIC, INTERNAL_LISTENERS, WASM_CAN_CRASH
 from gtm.xds.resources.proto import pack
 from gtm.xds.resources.telemetry.istio_metrics import namespace_logger
@@ -65,6 +66,16 @@ def keep_sessions(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str]) -> 
         snapshot = keep_tcp_sessions(snapshot, envoy_extensions)
     can_count = {TCP_SESSIONS, STATS_LOGGER, f"{_LOGGERS}extension_filters.cel"} <= envoy_extensions
     return with_connection_metrics(snapshot, can_count=can_count) if envoy_extensions else snapshot
+
+
+def count_denied_connections(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str]) -> XdsSnapshot:
+    if TCP_SESSIONS not in envoy_extensions or not can_count_attempts(envoy_extensions):
+        return snapshot
+    configs = {
+        name: with_connection_denials(config) if is_session_config(config) else config
+        for name, config in snapshot.of(EXTENSION_CONFIG).items()
+    }
+    return replace(snapshot, resources={**snapshot.resources, EXTENSION_CONFIG: configs})
 
 
 def _map_listeners(snapshot: XdsSnapshot, rewrite: Callable[[Resource], Resource]) -> XdsSnapshot:

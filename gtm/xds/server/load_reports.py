@@ -32,7 +32,8 @@ from opentelemetry.proto.metrics.v1 import metrics_pb2
 from prometheus_client import CollectorRegistry, Counter
 
 from gtm.identity.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
-from gtm.model.ids import LocalityName, ServiceKey
+from gtm.model.denials import Denial
+from gtm.model.ids import LocalityName, ServiceKey, ServiceName
 from gtm.model.report import SideTraffic
 from gtm.model.signals import LATENCY_BOUNDS_MS, UNANSWERED_BUCKET
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
@@ -40,7 +41,7 @@ from gtm.xds.resources import names
 from gtm.xds.resources.listener.tcp_handshakes import CONNECT_FAILED
 from gtm.xds.resources.names import ERRORS_STAT, LATENCY_STAT, SERIES_TAG, ListenerName
 from gtm.xds.resources.telemetry.call_stats import CallSeries, read_calls
-from gtm.xds.resources.telemetry.denial_stats import read_denied_ports
+from gtm.xds.resources.telemetry.denial_stats import read_denials, read_denied_ports
 from gtm.xds.resources.telemetry.response_stats import FailureSeries, read_failures
 from gtm.xds.server._statuses import failure_status
 from gtm.xds.server.waiting_attempts import SAMPLE_MS, WaitingAttempts
@@ -152,6 +153,8 @@ class GatewayLoad:
     """The egress clusters that had an ejected endpoint or peer gateway during the interval."""
     denied_ports: frozenset[int] = frozenset()
     """The private ports that closed a connection from outside the private ranges."""
+    denials: frozenset[tuple[Denial, ServiceName]] = frozenset()
+    """The ways in which the gateway itself ended calls, with their services."""
 
 
 def render_stats_sink(*, node_id: str, sink_envoy_cluster: str, interval_s: float = INTERVAL_S) -> Json:
@@ -241,6 +244,7 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
             rates[service] = rates.get(service, 0.0) + rate
     attempts, attempts_s = _read_attempts(export_request, waiting)
     counters = [(_tags(point), point.as_int) for _, point in _data_points(export_request, [_ERRORS])]
+    failures = [(tags, failure_status(tags), count) for tags, count in counters if count > 0]
     return GatewayLoad(
         interval_s=longest_s,
         total_rps_by_service=rates,
@@ -252,10 +256,11 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
         backend_traffic=_read_backend_traffic(export_request),
         failing_tcp_clusters=_read_failing_tcp_clusters(export_request),
         calls=read_calls(counters),
-        failed_responses=read_failures((tags, failure_status(tags), count) for tags, count in counters),
+        failed_responses=read_failures(failures),
         workers=max((point.as_int for _, point in _data_points(export_request, [_WORKERS])), default=0),
         ejecting_egress_clusters=_read_ejecting_egress_clusters(export_request),
         denied_ports=read_denied_ports(counters),
+        denials=frozenset(read_denials(failures)),
     )
 
 

@@ -145,10 +145,9 @@ async def apply(
         wait_for_ready=not no_wait,
         force=force,
         forgotten_clusters=frozenset(forget or ()),
+        accepted_causes=frozenset(accept or ()),
     )
-    fleet = await _with_set_flags(load_fleet_file(file), manager_set, agent_set)
-    if errors := list(section_errors(fleet)):
-        raise ConfigError(errors)
+    fleet = await _load_fleet(file, manager_set, agent_set)
     if render and forget:
         raise ConfigError(["--forget: --render changes no cluster; first run the command without --render"])
     if render:
@@ -157,7 +156,7 @@ async def apply(
     if resources_out:
         _check_resources_out_path(resources_out, file)
     installation = await _check_and_show_plan(fleet, options)
-    await check_closed_access(installation, accept or ())
+    await check_closed_access(installation)
     builds = await _check_and_show_builds(installation) if build else []
     if dry_run:
         _fail_if_skipped(installation.down_clusters, "A real run would update only the other sites.")
@@ -174,6 +173,13 @@ async def apply(
     await _finish(installation, file, skip_verify=skip_verify)
     if yes:  # A pipeline always passes --yes, so nobody has seen the question about the outage.
         _fail_if_skipped(installation.down_clusters, "Only the other sites were updated.")
+
+
+async def _load_fleet(file: Path, manager_helm_set_flag: str, agent_helm_set_flag: str) -> FleetFile:
+    fleet = await _with_set_flags(load_fleet_file(file), manager_helm_set_flag, agent_helm_set_flag)
+    if errors := list(section_errors(fleet)):
+        raise ConfigError(errors)
+    return fleet
 
 
 async def _finish(installation: Installation, file: Path, *, skip_verify: bool) -> None:

@@ -110,7 +110,7 @@ async def analyze(
 
 
 async def _with_upgrade_check(client: "ApiClient", analysis: _Analysis, text: str | None) -> _Analysis:
-    from gtm.api.upgrade_check import closed_by_upgrade, runs_older_release, stored_documents
+    from gtm.api.upgrade_check import closed_by_upgrade, runs_older_release
     from gtm.policy.closed_access.report import as_finding, closed_access
     from gtm.policy.load import LoadedManifest, load_manifest_text
 
@@ -118,9 +118,7 @@ async def _with_upgrade_check(client: "ApiClient", analysis: _Analysis, text: st
         return analysis
     loaded = LoadedManifest([], [], {}) if text is None else load_manifest_text(text)
     rule = rule_id(closed_access)
-    # The fleet keeps running the stored version of a resource until its file is applied.
-    stored = await stored_documents(client)
-    found = [*closed_by_upgrade(stored), *closed_by_upgrade([*stored, *loaded.documents])]
+    found = await closed_by_upgrade(client, loaded.documents)
     added = [
         *(loaded.locate(finding) for finding in loaded.findings if finding.severity is Severity.ERROR),
         *(loaded.locate(replace(as_finding(closed, Severity.ERROR), rule=rule)) for closed in found),

@@ -17,19 +17,19 @@ from gtm.model.signals import ABANDONED
 from gtm.xds.resources import names
 
 STAT = f"{names.ERRORS_STAT}_by_host"
-_HOST_TAG, _CLUSTER_TAG = "gtm_host", "gtm_destination"
-_FLAGS_TAG, _ATTEMPTS_TAG = "gtm_flags", "gtm_attempt_count"
+HOST_TAG, CLUSTER_TAG = "gtm_host", "gtm_destination"
+FLAGS_TAG, ATTEMPTS_TAG = "gtm_flags", "gtm_attempt_count"
 FORMAT_BY_TAG = {
-    _HOST_TAG: "%CEL(xds.virtual_host_name)%",
-    _CLUSTER_TAG: "%UPSTREAM_CLUSTER_RAW%",
+    HOST_TAG: "%CEL(xds.virtual_host_name)%",
+    CLUSTER_TAG: "%UPSTREAM_CLUSTER_RAW%",
     names.STATUS_TAG: "%RESPONSE_CODE%",
     names.GRPC_STATUS_TAG: "%GRPC_STATUS_NUMBER%",
-    _FLAGS_TAG: "%RESPONSE_FLAGS%",
-    _ATTEMPTS_TAG: "%UPSTREAM_REQUEST_ATTEMPT_COUNT%",
+    FLAGS_TAG: "%RESPONSE_FLAGS%",
+    ATTEMPTS_TAG: "%UPSTREAM_REQUEST_ATTEMPT_COUNT%",
 }
 _DROPPED_FLAGS = frozenset({"UH", "UO", "DO", "UDO"})
 """The router counts these requests as offered load, although it may make no attempt."""
-_NO_VALUE = ("", "-")
+NO_VALUE = ("", "-")
 
 
 class FailureSeries(NamedTuple):
@@ -46,19 +46,19 @@ def read_failures(counters: Iterable[tuple[Mapping[str, str], int | None, int]])
     """Add up (tags, status from 400 on, increase) by series. Calls to external hosts are omitted."""
     failures = Counter[FailureSeries]()
     for tags, failure_status, count in counters:
-        if _HOST_TAG not in tags or count <= 0:
+        if HOST_TAG not in tags or count <= 0:
             continue
-        cluster, flags = tags.get(_CLUSTER_TAG, ""), set(tags.get(_FLAGS_TAG, "").split(","))
-        host = _own_service(names.virtual_host_service(tags[_HOST_TAG]))
+        cluster, flags = tags.get(CLUSTER_TAG, ""), set(tags.get(FLAGS_TAG, "").split(","))
+        host = _own_service(names.virtual_host_service(tags[HOST_TAG]))
         destination = _own_service(names.egress_service(cluster))
-        if not (host or destination or cluster in _NO_VALUE):
+        if not (host or destination or cluster in NO_VALUE):
             continue
         has_response = tags.get(names.STATUS_TAG) != str(ABANDONED)
         # A gRPC call that fails on the server's side has the HTTP status 200.
         status = failure_status or (HTTPStatus.INTERNAL_SERVER_ERROR if has_response else ABANDONED)
         if "RL" in flags:  # a rate limit can have any status
             status = HTTPStatus.TOO_MANY_REQUESTS
-        is_routed = tags.get(_ATTEMPTS_TAG, "") not in ("0", *_NO_VALUE) or bool(flags & _DROPPED_FLAGS)
+        is_routed = tags.get(ATTEMPTS_TAG, "") not in ("0", *NO_VALUE) or bool(flags & _DROPPED_FLAGS)
         failures[FailureSeries(host, destination, int(status), has_response and is_routed)] += count
     return failures
 

@@ -2832,6 +2832,27 @@ TypedExtensionConfig:
                 value_format: ended
             value_fixed: '1'
           stat_prefix: gtm_backends
+      - filter:
+          response_flag_filter:
+            flags:
+            - NC
+            - UH
+            - UF
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_of_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_dialled
+                value_format: shop/db
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
       access_log_options:
         access_log_flush_interval: 2.500s
       backoff_options:

@@ -28,7 +28,7 @@ def test_a_cluster_with_public_addresses_is_reported_until_it_lists_ranges(range
 
 
 def test_denied_connections_name_the_cluster_the_ports_and_the_fix():
-    resources = build_document_set([stored_cluster("192.0.2.0/24")])
+    resources = build_document_set([stored_cluster("")])
     quiet = [GatewayStatus(connected=True), GatewayStatus(connected=False, denied_ports=(1,))]
     assert list(find_denying_clusters(resources, {"eu": quiet})) == []
     denying = GatewayStatus(connected=True, denied_ports=(6432, 9080))

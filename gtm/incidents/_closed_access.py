@@ -1,0 +1,171 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The incident of callers that a safe default denies.
+
+It needs a resource whose closure nobody has accepted, and gateways that keep ending that resource's calls in
+the way that the default does. An outage that already has an incident joins that one.
+"""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from functools import lru_cache
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from gtm.incidents.wording import abbreviate_names, as_sentence
+from gtm.model.denials import Denial
+from gtm.model.document import GlobalService
+from gtm.model.ids import ClusterName, ServiceName
+from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.plan import RoutingPlan, Source, SourceKind
+from gtm.model.reason import Reason
+from gtm.model.world import World
+from gtm.policy.analysis.lockouts import ResourcesKey
+from gtm.policy.closed_access.private_ranges import find_denying_clusters
+from gtm.policy.closed_access.record import INCIDENT_KIND, ClosedAccess
+from gtm.policy.closed_access.report import describe_fix, unaccepted, unaccepted_closed_access
+from gtm.policy.translate.document_set import build_document_set
+from gtm.routing.calls import failing_callers
+
+_BY_POLICY, _LOST_ROUTE = (Denial.POLICY, Denial.CLOSED), (Denial.NO_ROUTE, Denial.NOT_FOUND)
+DENIALS_BY_CAUSE: Mapping[str, Sequence[Denial]] = {
+    "private-port": (Denial.NOT_FOUND,),
+    "private-route": _LOST_ROUTE,
+    "gateway-selector": _LOST_ROUTE,
+    "missing-gateway": _LOST_ROUTE,
+    "gateway-restriction": (Denial.FORBIDDEN,),
+    "source-match": (Denial.FORBIDDEN, Denial.NOT_FOUND, Denial.ABORTED),
+    "caller-identity": _BY_POLICY,
+    "caller-address": _BY_POLICY,
+    "caller-gateway": _BY_POLICY,
+    "client-gateway": _BY_POLICY,
+    "gateway-claims": (Denial.POLICY,),
+    "unmet-tls": (Denial.UNREACHABLE,),
+    "residency": (Denial.UNREACHABLE,),
+}
+"""How gateways end the calls of each cause. They deny no call of a service for the other causes."""
+_STATUSES = {Denial.POLICY: 403, Denial.FORBIDDEN: 403, Denial.NOT_FOUND: 404, Denial.NO_ROUTE: 404}
+_KINDS_OF_OUTAGES = {
+    Denial.CLOSED: ("port-closed",),
+    Denial.UNREACHABLE: ("service-errors", "service-down", "cluster-lost", "cluster-out"),
+}
+_MAX_ADVICE_LENGTH = 1000
+
+
+class _Evidence(NamedTuple):
+    denial: Denial
+    service: ServiceName
+    cluster: ClusterName
+
+
+def with_closed_access(incidents: Iterable[Incident], world: World, plan: RoutingPlan) -> list[Incident]:
+    result = {incident.id: incident for incident in incidents}
+    statuses = {(name, each.status) for name, by in failing_callers(world).items() for each in by.values()}
+    for closed, evidence in _denied(world, plan):
+        if closed.cause == "residency":
+            result.pop(f"resource-warning/{closed.resource.key}", None)
+        rest = []
+        for each in evidence:
+            if known := next((one for one in result.values() if _reports(one, each, statuses)), None):
+                result[known.id] = _joined(known, closed)
+            else:
+                rest.append(each)
+        if rest and closed.incident_id not in result:
+            services = sorted({each.service for each in rest})
+            result[closed.incident_id] = _incident(closed, services, {each.cluster for each in rest})
+    for closed in _outside_private_ranges(world):
+        result[closed.incident_id] = _incident(closed, (), closed.clusters)
+    return list(result.values())
+
+
+def _denied(world: World, plan: RoutingPlan) -> Iterator[tuple[ClosedAccess, list[_Evidence]]]:
+    by_service, by_port = defaultdict[tuple[str, str], set[str]](set), defaultdict[int, set[str]](set)
+    for cluster, gateways in world.gateways.items():
+        for status in gateways.values() if world.has_member_agent(cluster) else ():
+            for name, services in status.denied_services.items():
+                for service in services:
+                    by_service[name, service].add(cluster)
+            for port in status.denied_ports:
+                by_port[port].add(cluster)
+    if not (by_service or by_port):
+        return
+    for closed in _closures(ResourcesKey(id(world.documents), world)):
+        evidence = [
+            _Evidence(denial, service, cluster)
+            for service in map(str, closed.services)
+            for denial in DENIALS_BY_CAUSE.get(closed.cause, ())
+            for cluster in by_service.get((denial, service), ())
+            if not closed.clusters or cluster in closed.clusters
+            if closed.cause != "residency" or _needs_forbidden_cluster(plan, service, cluster)
+        ]
+        if closed.cause == "private-port" and isinstance(closed.resource, GlobalService):
+            evidence += [
+                _Evidence(Denial.CLOSED, str(closed.resource.service), cluster)
+                for port in closed.resource.spec.ports
+                for cluster in by_port.get(port.dedicated_gateway_port, ())
+            ]
+        if evidence:
+            yield closed, evidence
+
+
+@lru_cache(maxsize=2)
+def _closures(key: ResourcesKey) -> list[ClosedAccess]:
+    world = key.world
+    by_age = sorted(world.documents, key=lambda name: (world.created.get(name, 0), name))
+    return list(unaccepted_closed_access(build_document_set([world.documents[name] for name in by_age])))
+
+
+def _needs_forbidden_cluster(plan: RoutingPlan, name: ServiceName, caller: ClusterName) -> bool:
+    """Return whether only the routing policy keeps a cluster's callers from healthy endpoints."""
+    service = plan.services.get(name)
+    route = service and service.route(Source(SourceKind.CLUSTER, caller))
+    if not service or not route or (route.targets and route.outcome is None):
+        return False
+    forbidden = {entry.cluster for entry in route.excluded if entry.because.reason is Reason.FORBIDDEN}
+    return any(cluster.healthy for name, cluster in service.clusters.items() if name in forbidden)
+
+
+def _outside_private_ranges(world: World) -> Iterator[ClosedAccess]:
+    denying = {
+        cluster: gateways.values()
+        for cluster, gateways in world.gateways.items()
+        if world.has_member_agent(cluster) and any(status.denied_ports for status in gateways.values())
+    }
+    if denying:
+        resources = build_document_set([*world.clusters().values(), *world.global_services().values()])
+        yield from unaccepted(find_denying_clusters(resources, denying))
+
+
+def _reports(incident: Incident, evidence: _Evidence, failing_statuses: set[tuple[str, int]]) -> bool:
+    """A service's 500s and its denied calls are different outages."""
+    if incident.severity is not IncidentSeverity.CRITICAL or evidence.service not in incident.services:
+        return False
+    if (evidence.service, _STATUSES.get(evidence.denial)) in failing_statuses:
+        return incident.kind == "service-errors"
+    return incident.kind in _KINDS_OF_OUTAGES.get(evidence.denial, ())
+
+
+def _joined(incident: Incident, closed: ClosedAccess) -> Incident:
+    """Only the first few resources get a sentence, because a cluster can have a thousand."""
+    advice = f"{closed.resource.key}: {closed.message}. {as_sentence(describe_fix(closed))}"
+    if advice in incident.next_step or len(incident.next_step) > _MAX_ADVICE_LENGTH:
+        return incident
+    return replace(incident, next_step=f"{incident.next_step} {advice}".lstrip())
+
+
+def _incident(
+    closed: ClosedAccess, services: Sequence[ServiceName], clusters: Iterable[ClusterName]
+) -> Incident:
+    names = sorted(clusters)
+    calls = f"calls to {abbreviate_names(services)}" if services else "connections"
+    return Incident(
+        id=closed.incident_id,
+        kind=INCIDENT_KIND,
+        severity=IncidentSeverity.CRITICAL,
+        summary=f"{closed.resource.key}: {closed.message}",
+        services=tuple(services),
+        clusters=tuple(names),
+        effect=f"The gateways of {abbreviate_names(names)} have denied {calls} in the last 3 minutes.",
+        reaction="gtm keeps this access closed, and moves no traffic because of it.",
+        next_step=as_sentence(describe_fix(closed)),
+    )
