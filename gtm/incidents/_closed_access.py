@@ -62,8 +62,9 @@ def with_closed_access(incidents: Iterable[Incident], world: World, plan: Routin
     result = {incident.id: incident for incident in incidents}
     statuses = {(name, each.status) for name, by in failing_callers(world).items() for each in by.values()}
     for closed, evidence in _denied(world, plan):
-        if closed.cause == "residency":
-            result.pop(f"resource-warning/{closed.resource.key}", None)
+        warning = result.get(f"resource-warning/{closed.resource.key}")
+        if closed.cause == "residency" and warning and warning.clusters:
+            del result[warning.id]  # It says that the policy leaves these callers no cluster.
         rest = []
         for each in evidence:
             if known := next((one for one in result.values() if _reports(one, each, statuses)), None):

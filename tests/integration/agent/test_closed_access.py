@@ -29,6 +29,7 @@ HOST = "web.shop.example.com"
 WEB = resource("GlobalService", "shop/web", {"hosts": [HOST], "ports": PORTS})
 DENY_ADMIN = {"action": "DENY", "rules": [{"to": [{"operation": {"paths": ["/admin"]}}]}]}
 OFFICE = {"rules": [{"from": [{"source": {"ipBlocks": ["127.0.0.9/32"]}}]}]}
+GRPC = {"content-type": "application/grpc"}
 HTTP_CALLS = {
     "caller-identity": ("egress", "web.identity.global"),
     "gateway-restriction": ("public", "mutual.example.org"),
@@ -49,10 +50,10 @@ class Scene:
             (), [Put(keys.document(each.key), encode(each)) for each in documents]
         )
 
-    async def status(self, listener, host, path="/"):
+    async def status(self, listener, host, path="/", headers=()):
         url = f"http://127.0.0.1:{getattr(self.made, listener)}{path}"
         with suppress(aiohttp.ClientError):
-            async with self._session.get(url, headers={"host": host}) as response:
+            async with self._session.post(url, headers={"host": host, **dict(headers)}) as response:
                 return response.status
         return 0
 
@@ -108,6 +109,7 @@ def resources(made, tcp_port):
         resource("ServiceEntry", "tls/api", entry),
         resource("GlobalService", "data/db", {"ports": [HTTP | {"port": tcp_port, "protocol": "TCP"}]}),
         resource("AuthorizationPolicy", "data/db", OFFICE),
+        resource("GlobalService", "idle/web", {"ports": [HTTP]}),
         resource("AuthorizationPolicy", "shop/admin", DENY_ADMIN),
     ]
 
@@ -121,13 +123,14 @@ async def test_only_the_calls_that_a_default_denies_open_its_incident(tmp_path):
         )
         made.further = [export(f"{name}/web", made.metrics) for name in ("identity", "mutual", "source")]
         made.further.append(export("data/db", database, port=tcp_port, protocol="TCP"))
+        made.further.append(export("idle/web", made.metrics, endpoints=[]))
         made.write_config()
         await scene.store(*resources(made, tcp_port))
         statuses = set()
 
         async def unrelated_calls():
             statuses.add(await scene.status("public", HOST))
-            await scene.status("public", HOST, "/admin")
+            await scene.status("public", HOST, "/admin", GRPC)
             await scene.status("public", f"unknown.example.com:{METRICS}")
             statuses.add(await answers("127.0.0.1", tcp_port, source="127.0.0.9"))
 
@@ -135,6 +138,7 @@ async def test_only_the_calls_that_a_default_denies_open_its_incident(tmp_path):
             await asyncio.gather(*(scene.status("public", HOST) for _ in range(20)))
             assert await scene.status("public", f"{HOST}:{METRICS}") == 404
             assert not await answers("127.0.0.1", tcp_port)
+            assert await scene.status("egress", "web.idle.global") == 503
             for listener, host in HTTP_CALLS.values():
                 assert await scene.status(listener, host) in (403, 503)
 
@@ -150,6 +154,7 @@ async def test_only_the_calls_that_a_default_denies_open_its_incident(tmp_path):
             port, tcp = "private-port/GlobalService/shop/web", "caller-address/AuthorizationPolicy/data/db"
             expected = {port, tcp, *(f"{cause}/{CASES[cause].name}" for cause in HTTP_CALLS)}
             await scene.until(lambda: scene.incidents.keys() == expected, denied_calls)
+            await scene.until(lambda: ("unreachable", "idle/web") in scene.denied, denied_calls)
             incident = scene.incidents[port]
             assert (incident.severity, incident.services, incident.clusters) == (
                 "critical",

@@ -9,6 +9,7 @@ from gtm.policy.load import load_documents
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
 from tests.integration.manager.stage import ADDRESSES, WEB, open_stage, running
+from tests.support.closed_access import CASES, edited, text_of
 from tests.support.command import Command
 from tests.unit.api.handlers.test_analyze import CANARY, SUBSETS, counted
 
@@ -50,3 +51,26 @@ async def test_a_viewer_learns_that_a_canary_would_reach_nobody_and_nothing_is_w
             assert await stage.ask(node, "documents") == stored
         assert (await gtm("analyze")).code == 6
         assert (await gtm("analyze", *files)).code == 0
+
+
+async def test_apply_says_that_external_clients_skip_a_route_rule(tmp_path: Path) -> None:
+    case, path = CASES["private-route"], tmp_path / "route.yaml"
+    async with open_stage(tmp_path) as stage:
+        node = stage.node("m1", dns=None)
+        gtm = Command(tmp_path, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
+        async with running(node):
+            # The second change makes the service public, and leaves the route as it is.
+            private = edited(case.others[0], hosts=[])
+            for manifests, is_skipped in (
+                ([private, case.others[1], case.affected], False),
+                (case.others[:1], True),
+                (case.fixes, False),
+                ([case.affected], True),
+            ):
+                await stage.settled(node)
+                path.write_text(text_of(*manifests))
+                ran = await gtm("apply", "-f", str(path))
+                output = " ".join((ran.out + ran.err).split())
+                assert (ran.code, "external clients of route/web skip rule" in output) == (0, is_skipped), (
+                    output
+                )
