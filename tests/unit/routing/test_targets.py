@@ -357,6 +357,17 @@ def test_local_results_return_to_a_cluster_that_the_frozen_plan_excludes():
     assert local(world, results(NYC, FRA2)) == {"fra": (100, FRA1)}
 
 
+def test_local_results_prefer_a_cluster_in_rotation_to_an_unrecorded_recovery():
+    world = voted(fleet(service({"order": ["nyc", "fra"]}, targets=TARGETS[:3])), results(NYC))
+    assert local(world, results(FRA1)) == {"fra": (100, FRA2)}
+
+
+def test_local_results_drop_a_failing_cluster_although_another_one_has_no_result_yet():
+    targets = [*TARGETS[:3], {"cluster": "ams", "address": "203.0.113.1"}]
+    world = voted(fleet(service({"strategy": "spray", "order": []}, targets=targets)), results())
+    assert local(world, results(FRA1, FRA2)).keys() == {"nyc", "ams"}
+
+
 def test_local_results_keep_the_last_address_of_a_family():
     world = fleet(service(targets=[*TARGETS, {"cluster": "fra", "address": "2001:db8::1"}]))
     assert local(world, results("2001:db8::1", FRA1)) == {"fra": (100, FRA2, "2001:db8::1")}

@@ -154,6 +154,22 @@ async def test_a_direct_write_between_two_records_is_not_overwritten(fleet):
     assert fleet.port == 99
 
 
+async def test_an_unreadable_later_write_is_not_overwritten(fleet):
+    change = StoreKeyChange(keys.document(WEB), b"{", fleet.world.revisions[keys.document(WEB)] + 1)
+    fleet.world = fold_batch(fleet.world, [change], change.mod_revision)
+    assert fleet.port == 83
+    assert "changed again since record 3" in (await prepare_rollback(fleet, 3)).failed_checks[0]
+
+
+@pytest.mark.parametrize("restored", ["api", "web"])
+async def test_the_rest_of_a_change_is_undone_if_one_resource_was_already_restored(fleet, restored):
+    await fleet.apply(service(83, "api"))
+    await fleet.apply(service(90, "api"), service(90))
+    await fleet.apply(service(83, restored))
+    await fleet.roll_back(5)
+    assert [each.spec.ports[0].port for each in fleet.world.global_services().values()] == [83, 83]
+
+
 async def test_a_direct_write_of_the_same_content_is_no_later_edit(fleet):
     await fleet.store.commit([], [Put(keys.document(WEB), codec.encode(service(83)))])
     await fleet.refresh()
@@ -172,10 +188,21 @@ async def test_a_store_that_was_copied_in_one_transaction_keeps_its_later_edits(
         assert fleet.port == port
 
 
+async def remove_digest(fleet, sequence):
+    (entry,) = (await fleet.store.list(audit_log.key_of(sequence))).entries
+    record = {name: value for name, value in json.loads(entry.value).items() if name != "wrote"}
+    await fleet.store.commit([], [Put(entry.key, json.dumps(record).encode())])
+
+
+async def test_a_record_without_a_digest_never_overwrites_a_later_edit(fleet):
+    await remove_digest(fleet, 2)
+    await fleet.refresh()
+    with pytest.raises(GuardRefused, match="changed again since record 2"):
+        await fleet.roll_back(2)
+
+
 async def test_the_records_of_older_releases_are_undone_in_reverse_order_after_pruning(fleet):
-    for entry in (await fleet.store.list(audit_log.key_of(2))).entries:
-        record = {name: value for name, value in json.loads(entry.value).items() if name != "wrote"}
-        await fleet.store.commit([], [Put(entry.key, json.dumps(record).encode())])
+    await remove_digest(fleet, 2)
     await fleet.store.commit([], [Delete(audit_log.key_of(1))])
     await fleet.refresh()
     for record, port in ((3, 82), (2, 81)):
