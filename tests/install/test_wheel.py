@@ -97,6 +97,12 @@ def test_gtm_up_answers_without_an_extra(installed):
     installed.check_up()
 
 
+def test_the_takeover_tool_for_a_data_directory_runs(installed, tmp_path):
+    (tmp_path / "member").mkdir()
+    installed.run("python", "-m", "gtm.takeover.data_dir", "set-aside", tmp_path, "lost")
+    assert not (tmp_path / "member").exists()
+
+
 def test_a_missing_extra_is_named(installed):
     for extra in ("route53", "cloudflare"):
         assert f"pip install '.[{extra}]'" in installed.run("python", "-c", READ_ZONE, extra, status=1)
