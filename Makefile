@@ -13,7 +13,7 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and the lab start hundreds of processes. Without cached bytecode, each would compile its imports again.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries soak-certificates check format reference golden test-upgrade test-install test-newest-dependencies test-newest-python newest-kubernetes pictures bench-tools bench bench-all test-sanitizers fuzz fuzz-api mutate endurance distance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander bad-changes disaster release lock clean
+.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries soak-certificates check format reference golden test-upgrade test-install test-newest-dependencies test-newest-python newest-kubernetes pictures bench-tools bench bench-all test-sanitizers fuzz fuzz-api mutate endurance distance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander bad-changes access disaster release lock clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
@@ -123,6 +123,9 @@ bystander: setup ## Check that no service can hurt another, in a lab; ARGS="--se
 
 bad-changes: setup ## Make 220 generated changes under traffic, and check the previews, incidents and undos; ARGS="--seed 3"
 	@$(BIN)/python -m tests.bad_changes $(ARGS)
+
+access: setup ## Check 4,000 generated calls through real gateways against an oracle (needs root); ARGS="--seed 3"
+	@PATH="$$PATH:/usr/sbin" $(BIN)/python -m tests.access $(ARGS)
 
 disaster: setup ## Lose, take over and rejoin whole sites in a lab (needs root); ARGS="3 7" selects seeds
 	@$(BIN)/python -m tests.disaster $(ARGS)
