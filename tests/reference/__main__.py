@@ -372,6 +372,8 @@ mappings as YAML: `GTM_ETCD__ENDPOINTS='[etcd-1:2379, etcd-2:2379]'`. Flags take
 and variables over the file.
 
 Relative paths start at the settings file's directory. Secrets are in separate files and are never printed.
+Settings, manifests, secrets and certificates may be UTF-8 or UTF-16 with a byte order mark, with any line
+endings. Identity and CA directories must hold plain PEM, because Envoy and etcd read them too.
 
 These variables configure the CLI and are not settings: {ignored}.
 `GTM_ETCD` is a setting only if its value is a YAML mapping. Any other value is for `--break-glass`.
