@@ -2,6 +2,7 @@
 """Decides what the tokens of an ingress gateway's RequestAuthentication mean to a service. Pure.
 
 In every cluster, such a token is accepted and forwarded, but the service's policies do not see its claims.
+Likewise, a token of a service's issuer never helps a client to pass the ingress gateway's policies.
 """
 
 from dataclasses import replace
@@ -36,6 +37,19 @@ def with_own_claims(security: ServiceSecurity, gateway_security: ServiceSecurity
 
     allow = None if security.allow is None else restrict(security.allow)
     return replace(security, deny=restrict(security.deny), allow=allow, audit=restrict(security.audit))
+
+
+def without_service_claims(gateway_security: ServiceSecurity, security: ServiceSecurity) -> ServiceSecurity:
+    """Return the ingress gateway's policies as they act if only its own issuers' tokens count."""
+    if gateway_security.jwt_issuers or not security.jwt_issuers:
+        return with_own_claims(gateway_security, security)
+    return gateway_security.without_token_headers(())
+
+
+def for_service_tokens(gateway_security: ServiceSecurity, security: ServiceSecurity) -> ServiceSecurity:
+    """Return the ingress gateway's policies for one service, whose tokens can deny but never admit."""
+    restricted = without_service_claims(gateway_security, security)
+    return gateway_security if restricted == gateway_security else gateway_security.combined_with(restricted)
 
 
 def with_gateway_tokens(security: ServiceSecurity, gateway_security: ServiceSecurity) -> ServiceSecurity:

@@ -75,10 +75,9 @@ def expect(configuration: Configuration, application: Application, call: Call, c
         migrating=migrating,
         unchecked_identity=migrating and (is_tcp or call.cluster == cluster),
     )
-    path, token, at_gateway = _normalize(call.path), call.token, True
-    if is_external:
-        at_gateway = _admits(configuration.gateway_policies, configuration.gateway_jwt, facts, path, token)
-        token = "" if configuration.gateway_jwt == "false" else token
+    path = sent_path = _normalize(call.path)
+    gateway_policies = configuration.gateway_policies if is_external else ()
+    gateway_jwt = configuration.gateway_jwt if is_external else None
     rule = _route_rule(application, call, path, is_external=is_external)
     if rule is None:
         return Expectation(may_deny=True)
@@ -93,13 +92,15 @@ def expect(configuration: Configuration, application: Application, call: Call, c
             verdict = _admits_connection(configuration, application, facts, destination, cluster)
         else:
             policies = _policies(application, service)
-            verdict = _admits(policies, service.jwt, replace(facts, port=destination.port), path, token)
+            verdict = _admits(policies, replace(facts, port=destination.port), path, service.jwt, gateway_jwt)
+        at_gateway = _admits(gateway_policies, facts, sent_path, gateway_jwt, service.jwt)
         verdict = _all([at_gateway, verdict, None if rule.rewrite and _has_dot_segment(path) else True])
         expected.may_deny |= verdict is not True
         if migrating or (is_tcp and configuration.identity == "migration"):
             expected.may_vary |= _names_identities(_policies(application, service, call.service))
         if verdict is not False:
-            forwarded = "" if service.jwt == "false" else token
+            # If the ingress gateway and the service list the same issuer, the service's rule decides.
+            forwarded = "" if (service.jwt or gateway_jwt) == "false" else call.token
             expected.deliveries.add(Delivery(service.key, destination.port, cluster, path, forwarded))
     return expected
 
@@ -161,12 +162,22 @@ def _policies(application: Application, *services: Service) -> list[Policy]:
     ]
 
 
-def _admits(policies: Iterable[Policy], jwt: str | None, facts: _Facts, path: str, token: str) -> Truth:
-    """A request must be denied if any reading of its path is, and admitted if its spelling is irrelevant."""
+def _admits(
+    policies: Iterable[Policy], facts: _Facts, path: str, jwt: str | None, other_jwt: str | None
+) -> Truth:
+    """Policies trust their own RequestAuthentication. Another one's claims may deny, but never admit."""
+    token = facts.call.token
     if jwt and token and token not in GROUPS_BY_USER:
         return False
-    path = path.partition("?")[0]
-    facts, readings = replace(facts, user=token if jwt else ""), _readings(path)
+    verdict = _admits_path(policies, replace(facts, user=token if jwt else ""), path)
+    if other_jwt and not jwt:
+        return _all([verdict, _admits_path(policies, replace(facts, user=token), path) or None])
+    return verdict
+
+
+def _admits_path(policies: Iterable[Policy], facts: _Facts, path: str) -> Truth:
+    """A request must be denied if any reading of its path is, and admitted if its spelling is irrelevant."""
+    readings = _readings(path.partition("?")[0])
     if any(_decide(policies, replace(facts, paths=frozenset([each]))) is False for each in readings):
         return False
     is_open = any(map(_has_dot_segment, readings))

@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds the tokens that an application does not get, or that a service's policies do not trust. Pure."""
+"""Finds the tokens that an application does not get, or that a policy does not trust. Pure."""
 
 from collections.abc import Iterator
 
-from gtm.model.gateway_tokens import ISSUER_CLAIM, with_own_claims
+from gtm.model.gateway_tokens import ISSUER_CLAIM, with_own_claims, without_service_claims
 from gtm.model.security import (
     ALWAYS,
     NEVER,
@@ -12,10 +12,12 @@ from gtm.model.security import (
     AttributeMatch,
     Not,
     RequestAttribute,
+    ServiceSecurity,
     all_of_conditions,
     any_of_conditions,
     negate_condition,
 )
+from gtm.model.workload_identity import replace_checks
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.translate.authorization import (
     by_target,
@@ -45,6 +47,12 @@ def find_removed_tokens(resources: DocumentSet) -> Iterator[ClosedAccess]:
 
 
 def find_gateway_claims(resources: DocumentSet) -> Iterator[ClosedAccess]:
+    """Find the policies that rely on a token crossing between the ingress gateway and a service."""
+    yield from _in_service_policies(resources)
+    yield from _in_gateway_policies(resources)
+
+
+def _in_service_policies(resources: DocumentSet) -> Iterator[ClosedAccess]:
     """Find the policies whose verdict would depend on a token that only the ingress gateway validates."""
     at_gateway = list(filter(selects_ingress_gateway, resources.request_authentications))
     if not at_gateway:
@@ -79,6 +87,45 @@ def find_gateway_claims(resources: DocumentSet) -> Iterator[ClosedAccess]:
                 "or name the service's own issuer in the rule's requestPrincipals",
                 services=tuple(sorted({service for service, _ in untrusted})),
             )
+
+
+def _in_gateway_policies(resources: DocumentSet) -> Iterator[ClosedAccess]:
+    """Find the ingress gateway policies that would admit a token which only a service validates."""
+    authentications = by_target(resources.request_authentications)
+    at_gateway = list(filter(selects_ingress_gateway, resources.request_authentications))
+    for policy in filter(selects_ingress_gateway, resources.policies):
+        untrusted = set()
+        for service in (port for each in resources.proxied for port in each.by_port()):
+            own = security_of(service, (), authentications.of(service))
+            if not own.jwt_issuers or not service.spec.ports[0].is_http:
+                continue
+            written = _without_denying_claims(ingress_gateway_security(service, [policy], at_gateway))
+            before, after = written.admission, without_service_claims(written, own).admission
+            untrusted |= {
+                (service.service, issuer.issuer)
+                for issuer in own.jwt_issuers
+                if _for_issuer(before, issuer.issuer) != _for_issuer(after, issuer.issuer)
+            }
+        if untrusted:
+            issuers = ", ".join(sorted({issuer for _, issuer in untrusted}))
+            yield ClosedAccess(
+                cause="service-claims",
+                resource=policy,
+                field_path="spec.rules",
+                message=f"a token of {issuers} admits no external client, "
+                "because no RequestAuthentication for the ingress gateway lists that issuer",
+                fix="list the issuer in a RequestAuthentication for the ingress gateway, with "
+                "forwardOriginalToken: true, or name the gateway's own issuer in requestPrincipals",
+                services=tuple(sorted({service for service, _ in untrusted})),
+            )
+
+
+def _without_denying_claims(security: ServiceSecurity) -> ServiceSecurity:
+    """Drop the checks of claims that can only deny a client, because they apply to every token."""
+    return replace_checks(
+        security,
+        lambda check, helps: check if helps or check.attribute is not RequestAttribute.CLAIM else NEVER,
+    )
 
 
 def _for_issuer(condition: AccessCondition, issuer: str) -> AccessCondition:

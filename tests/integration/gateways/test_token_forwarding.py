@@ -124,6 +124,17 @@ async def test_a_failover_does_not_change_what_the_ingress_gateways_token_means(
             assert await everywhere(mesh, session, headers=headers, sides=["public"]) == wanted
 
 
+async def test_a_services_token_does_not_pass_the_ingress_gateways_policy(mesh: Mesh):
+    selector = "{matchLabels: {istio: ingressgateway}}"
+    policy = document("AuthorizationPolicy", f"{{selector: {selector}, rules: {NEEDS_TOKEN}}}")
+    headers = {"authorization": f"Bearer {OWN.token()}"}
+    for issuers, status in (([], 403), ([OTHER], 403), ([OWN], 200)):
+        at_gateway = [tokens(rule(issuer), at_gateway=True) for issuer in issuers]
+        await hold(mesh, policy, tokens(rule(OWN)), *at_gateway)
+        async with keep_alive_session() as client:
+            assert (await everywhere(mesh, client, headers=headers, sides=["public"]))[0] == status
+
+
 async def test_one_resource_can_select_the_gateway_and_the_service(mesh: Mesh, session):
     targets = [
         {"group": "gateway.networking.k8s.io", "kind": "Gateway", "name": "edge"},

@@ -12,7 +12,7 @@ from envoy.config.route.v3 import route_components_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
 from gtm.model.caller_checks import for_egress, for_external, for_ingress, needs_first_gateway
-from gtm.model.gateway_tokens import with_gateway_tokens, with_own_claims
+from gtm.model.gateway_tokens import for_service_tokens, with_gateway_tokens, with_own_claims
 from gtm.model.ids import ServiceKey
 from gtm.model.security import ServiceSecurity
 from gtm.model.workload_identity import WorkloadTrust
@@ -140,7 +140,7 @@ def outbound_security(
     """
     security = _destination_security(context, destination, envoy_cluster_name)
     if context.listener is ListenerName.PUBLIC:
-        gateway_security = context.port.security.ingress_gateway
+        gateway_security = for_service_tokens(context.port.security.ingress_gateway, security)
         security = with_own_claims(security, gateway_security)
         if rewrite:
             external = rewrite.for_original_request(for_external(security))

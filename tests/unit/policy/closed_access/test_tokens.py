@@ -92,3 +92,24 @@ def test_a_policy_that_relies_on_the_gateways_issuer_is_reported(own_issuers, pr
     )
     found = closed(at_gateway, tokens(**dict.fromkeys(own_issuers)), policy)
     assert found == [("gateway-claims", "spec.rules", ["shop/web"])] * is_closed
+
+
+@pytest.mark.parametrize(
+    ("gateway_issuers", "action", "principal", "is_closed"),
+    [
+        ([], "ALLOW", "*", True),
+        (["edge"], "ALLOW", "*", True),
+        (["edge"], "ALLOW", "edge/*", False),
+        (["edge", "own"], "ALLOW", "*", False),
+        (["edge"], "DENY", "*", False),
+    ],
+)
+def test_a_gateway_policy_that_relies_on_a_services_issuer_is_reported(
+    gateway_issuers, action, principal, is_closed
+):
+    spec = {"selector": GATEWAY, "jwtRules": rules(**dict.fromkeys(gateway_issuers))}
+    at_gateway = [resource("RequestAuthentication", spec, "edge")] if gateway_issuers else []
+    rule = {"from": [{"source": {"requestPrincipals": [principal]}}]}
+    policy = resource("AuthorizationPolicy", {"selector": GATEWAY, "action": action, "rules": [rule]})
+    found = closed(*at_gateway, tokens(own=None), policy)
+    assert found == [("service-claims", "spec.rules", ["shop/web"])] * is_closed
