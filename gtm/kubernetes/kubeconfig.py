@@ -146,7 +146,7 @@ def _read_service_account() -> ClientConfig:
 
 
 def _merge_files(path_list: Path) -> "ConfigNode":
-    """Merge the files of a list such as `a:b`. The library's `KubeConfigMerger` would decode them itself."""
+    """Merge the files of a list such as `a:b`. The library's own merger would decode them itself."""
     from kubernetes.aio.config.kube_config import ConfigNode
 
     paths = [os.path.expanduser(name) for name in str(path_list).split(os.pathsep)]
