@@ -156,7 +156,6 @@ class DiscoveredService:
     host_routes: tuple[HostRoute, ...] = ()
     other_backend_endpoints: tuple[DiscoveredEndpoint, ...] = ()
     """For an exported Service with hosts, the endpoints of the hosts' other backends. They are not probed."""
-    has_alb_action: bool = False
 
     @property
     def has_only_hosts(self) -> bool:

@@ -142,13 +142,11 @@ groups:
           runbook_url: docs/operations/alerts.md#gtmfallbackserves
   - name: gtm-fleet
     rules:
-      # Processes before 0.8.0 export only gtm_incidents, which names no service or cluster.
       - record: gtm:incidents
         expr: |
           max by (kind, severity, cluster, service) (label_replace(label_replace(
             max by (kind, severity, gtm_cluster, gtm_service) (gtm_incident_info),
             "cluster", "$1", "gtm_cluster", "(.*)"), "service", "$1", "gtm_service", "(.*)"))
-            or on (kind, severity) max by (kind, severity) (gtm_incidents)
       # If the scrape adds a `cluster` or `service` label, Prometheus renames gtm's own to `exported_cluster` or `exported_service`.
       - record: gtm:cluster_out
         expr: max by (cluster) (label_replace(gtm_cluster_out, "cluster", "$1", "exported_cluster", "(.+)")) > 0

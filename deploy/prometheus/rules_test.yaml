@@ -428,11 +428,11 @@ tests:
   - name: a site is dead for ten minutes, which two processes report, and then recovers
     interval: 1m
     input_series:
-      - series: gtm_incidents{instance="m1", kind="cluster-out", severity="warning"}
+      - series: gtm_incident_info{instance="m1", kind="cluster-out", severity="warning"}
         values: 1x10 stale
-      - series: gtm_incidents{instance="m2", kind="cluster-out", severity="warning"}
+      - series: gtm_incident_info{instance="m2", kind="cluster-out", severity="warning"}
         values: 1x10 stale
-      - series: gtm_incidents{instance="m1", kind="recovering", severity="warning"}
+      - series: gtm_incident_info{instance="m1", kind="recovering", severity="warning"}
         values: _x11 1x5
     alert_rule_test:
       - {eval_time: 0m, alertname: GtmSiteDown, exp_alerts: []}
@@ -449,9 +449,9 @@ tests:
   - name: a service fails everywhere, and a removed name is still queried
     interval: 1m
     input_series:
-      - series: gtm_incidents{instance="m1", kind="service-errors", severity="critical"}
+      - series: gtm_incident_info{instance="m1", kind="service-errors", severity="critical"}
         values: 1x5
-      - series: gtm_incidents{instance="m1", kind="name-removed", severity="critical"}
+      - series: gtm_incident_info{instance="m1", kind="name-removed", severity="critical"}
         values: 1x5
     alert_rule_test:
       - {eval_time: 0m, alertname: GtmCriticalIncident, exp_alerts: []}
@@ -500,7 +500,7 @@ tests:
   - name: the only site of a service that does not fail open is dead
     interval: 1m
     input_series:
-      - series: gtm_incidents{instance="m1", kind="cluster-out", severity="critical"}
+      - series: gtm_incident_info{instance="m1", kind="cluster-out", severity="critical"}
         values: 1x5
     alert_rule_test:
       - eval_time: 2m
@@ -515,11 +515,11 @@ tests:
   - name: a lost cluster and an etcd outage have their own pages
     interval: 1m
     input_series:
-      - series: gtm_incidents{instance="m1", kind="cluster-lost", severity="critical"}
+      - series: gtm_incident_info{instance="m1", kind="cluster-lost", severity="critical"}
         values: 1x5
-      - series: gtm_incidents{instance="m1", kind="etcd-unreachable", severity="critical"}
+      - series: gtm_incident_info{instance="m1", kind="etcd-unreachable", severity="critical"}
         values: 1x5
-      - series: gtm_incidents{instance="m1", kind="no-state", severity="critical"}
+      - series: gtm_incident_info{instance="m1", kind="no-state", severity="critical"}
         values: 1x5
       - series: gtm_cluster_out{instance="m1", cluster="eu", side="public"}
         values: 1x5

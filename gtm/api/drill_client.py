@@ -2,7 +2,6 @@
 """Implements `gtm.drill.manager_api.DrillControl` over the HTTP API, for one drill."""
 
 from collections.abc import Mapping, Sequence
-from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -13,7 +12,6 @@ from gtm.drill.manager_api import DrillFleetStatus, SharesBySource, unserved_sou
 from gtm.drill.records import Direction, DrillRecoveryProgress, Event, State
 from gtm.drill.report.traffic import RequestRate
 from gtm.model.document import DrillPlanSpec
-from gtm.model.errors import ConfigError
 from gtm.model.plan import Route
 from gtm.model.route_key import RouteKey
 
@@ -58,10 +56,9 @@ class ApiDrillControl:
     async def restore(self, drill_id: str, *, at_once: bool = False) -> None:
         path = f"drills/{drill_id}/restore"
         if at_once:
-            with suppress(ConfigError):  # An older manager rejects the field, and can only ramp.
-                await self._client.post(path, {"reason": "a survivor failed", "at_once": True})
-                return
-        await self._client.post(path, {"reason": "the drill is over"})
+            await self._client.post(path, {"reason": "a survivor failed", "at_once": True})
+        else:
+            await self._client.post(path, {"reason": "the drill is over"})
 
     async def finish(self, drill_id: str, outcome: str, report: Mapping[str, object]) -> None:
         await self._client.post(f"drills/{drill_id}/report", {"outcome": outcome, "report": dict(report)})
@@ -73,12 +70,11 @@ class ApiDrillControl:
         rows = await self._client.get("services")
         return {str(RouteKey(row["service"], row["source"])): row["targets"] for row in rows}
 
-    async def client_plan(self, spec: DrillPlanSpec) -> DrillClientPlan | None:
-        """Return None if the manager is too old to plan clients."""
+    async def client_plan(self, spec: DrillPlanSpec) -> DrillClientPlan:
         text = spec.model_dump_json(by_alias=True, exclude_none=True)
         body = {"text": text, "lab": self._request_body.get("lab", False)}
         response = await self._client.post("drills/forecast", body)
-        return msgspec.convert(response.get("clients"), type=DrillClientPlan | None)
+        return msgspec.convert(response["clients"], type=DrillClientPlan)
 
     def allowed_networks(self) -> None:
         """The user's own machine may contact any address."""

@@ -87,7 +87,7 @@ class DrillFleetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Digests of the manager's plan and outputs, by name."""
     gateways: tuple[GatewayConfigSyncStatus, ...] = ()
     incidents: tuple[Incident, ...] = ()
-    """One for each of `alarms`. Empty from a manager of release 0.2.0."""
+    """One for each of `alarms`."""
     overrides: tuple[_StatusOverride, ...] = ()
 
     def describe_other_drains(self, state: State) -> list[str]:
@@ -275,15 +275,13 @@ def unexplained_alerts(
     has_backend_fault = any(isinstance(fault, BackendFault) for fault in faults)
     unexplained = []
     for alert, incident in status.blocking_alerts(preexisting_incidents):
-        kind, subjects = (
-            (
-                incident.kind,
-                incident.clusters
-                or [name for name in affected_clusters if name and is_about(incident, name)],
-            )
-            if incident
-            else _parse_old_alert(alert)
-        )
+        if incident is None:
+            unexplained.append(alert)
+            continue
+        kind = incident.kind
+        subjects = incident.clusters or [
+            name for name in affected_clusters if name and is_about(incident, name)
+        ]
         is_silence_expected = may_disrupt_managers(spec, is_lab=is_lab) or (
             _stops_dns(spec) and kind == "process-down"
         )
@@ -298,13 +296,6 @@ def unexplained_alerts(
         if not is_explained:
             unexplained.append(alert)
     return unexplained
-
-
-def _parse_old_alert(alert: str) -> tuple[str, Sequence[str]]:
-    """Guess the kind and the possible subjects of an alert from a manager that sends no incidents."""
-    words = alert.replace(":", " ").replace(",", " ").split()
-    kinds = {"etcd": "etcd-unreachable", "clock": "clock-skew", "impaired": "impaired"}
-    return next((kind for word, kind in kinds.items() if word in words), ""), words
 
 
 def may_disrupt_managers(spec: DrillPlanSpec, *, is_lab: bool) -> bool:

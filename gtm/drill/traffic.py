@@ -30,9 +30,7 @@ _RECENT_S = 5.0
 class PlansClients(Protocol):
     """A `DrillControl` that knows the probed services. Without one, probes use only the system resolver."""
 
-    async def client_plan(self, spec: DrillPlanSpec) -> DrillClientPlan | None:
-        """Return None if the manager is too old to plan clients."""
-        ...
+    async def client_plan(self, spec: DrillPlanSpec) -> DrillClientPlan: ...
 
     def allowed_networks(self) -> Sequence[str] | None:
         """Return the networks that the clients may contact, or None if there is no limit."""
@@ -74,7 +72,6 @@ class DrillTraffic:
         self._clients: HttpProbeTraffic | None = None
         self._tasks: list[asyncio.Task[None]] = []
         self._connections = AsyncExitStack()
-        self._is_manager_old = False
         self._counted = [0, 0]
         self._request_count = self._failure_count = 0
         self._recent: list[measurements.SampledRequest] = []
@@ -99,7 +96,6 @@ class DrillTraffic:
         plan, allowed_networks = None, None
         if isinstance(control, PlansClients):
             plan, allowed_networks = await control.client_plan(spec), control.allowed_networks()
-            self._is_manager_old = plan is None
         secrets_dir = control.secrets_dir() if isinstance(control, _HasSecrets) else None
         self._clients = HttpProbeTraffic.of(spec, plan, allowed_networks, secrets_dir)
         assert self._clients is not None
@@ -156,8 +152,6 @@ class DrillTraffic:
 
     def not_tested(self) -> tuple[str, ...]:
         sentences = self._clients.not_tested() if self._clients else []
-        if self._is_manager_old:
-            sentences.append("The manager is too old to plan clients, so no survivor was tried beforehand.")
         return (*sentences, *self._sampling_limit())
 
     def _sampling_limit(self) -> list[str]:

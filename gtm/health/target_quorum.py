@@ -27,7 +27,6 @@ from gtm.model.world import World
 QUORUM_SITES = 2
 INGRESS_KEY_SUFFIX = " (ingress)"
 """Follows the address in the target key of an ingress's default HTTP check."""
-INGRESS_CHECKS_FEATURE = "ingress-checks"
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,8 +36,6 @@ class FleetTargetVoters:
     site_by_witness: Mapping[str, str] = field(default_factory=dict)
     voting_witnesses: frozenset[str] = frozenset()
     is_single_site: bool = False
-    counts_ingress_votes: bool = True
-    """False while an older planner runs, which would undo every ledger write that these votes cause."""
 
 
 def target_voters(world: World) -> FleetTargetVoters:
@@ -49,11 +46,6 @@ def target_voters(world: World) -> FleetTargetVoters:
         site_by_witness=sites,
         voting_witnesses=voting,
         is_single_site=len(set(sites.values())) == 1,
-        counts_ingress_votes=all(
-            INGRESS_CHECKS_FEATURE in (heartbeat.features or ())
-            for heartbeat in world.heartbeats.values()
-            if heartbeat.roles
-        ),
     )
 
 
@@ -273,7 +265,7 @@ class ServiceVotes:
     def _external_address(self, address: str, cluster: str) -> DnsDestination:
         """Without a `healthCheck`, the default HTTP check applies once a witness votes on it."""
         has_check = self.spec.health_check is not None
-        if not has_check and self.voters.counts_ingress_votes and not self.spec.routing.single_active:
+        if not has_check and not self.spec.routing.single_active:
             key = address + INGRESS_KEY_SUFFIX
             ingress = DnsDestination(
                 target_key=key, address_or_cname=address, has_health_check=True, ingress_cluster=cluster

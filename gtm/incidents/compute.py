@@ -30,6 +30,7 @@ from gtm.incidents.held_deletions import held_deletion_incidents
 from gtm.incidents.late_checks import late_check_incidents
 from gtm.incidents.leader import leader_incidents
 from gtm.incidents.locations import location_incidents
+from gtm.incidents.minimum_version import minimum_version_incidents
 from gtm.incidents.policy import policy_incidents
 from gtm.incidents.recovery_plans import recovery_activity, recovery_incidents
 from gtm.incidents.refused_ports import refused_port_incidents
@@ -130,6 +131,7 @@ def compute_incidents(
         *(incident_from_text("policy-unenforced", "fleet", text) for text in unenforced_policy_alerts(world)),
         *stored(dead_process_incidents(world, plan, process_facts)),
         *process_incidents(world, process_facts),
+        *stored(minimum_version_incidents(world)),
         *late_check_incidents(world, process_facts),
         *certificate_incidents(world, process_facts),
         *stored(server_certificate_incidents(world, process_facts.unix_time_s)),

@@ -88,7 +88,7 @@ def _incomplete_drain_incidents(checks: Sequence[NameServerCheck]) -> Iterator[I
 
 def name_server_incident(alert: str, world: World | None = None, *, has_peers: bool = False) -> Incident:
     """Describe two `gtm up` nodes that answer with different sites."""
-    service = as_alert(alert).subject or alert.partition(":")[0]  # Callers of 0.7 pass plain text.
+    service = as_alert(alert).subject
     resources = world.global_services() if world else {}
     if any(str(key) == service and not each.spec.routing.single_active for key, each in resources.items()):
         effect = "A client's site depends on the name server that it asks."

@@ -21,35 +21,30 @@ _UNRELATED_KINDS = frozenset(
         "port-refused",
         "server-certificate-expiring",
         "service-missing",
+        "version-too-old",
     }
 )
-"""These describe resources and servers, not an upgraded process, and older releases omit them."""
+"""An upgrade does not cause these, although it may be the first to report them."""
 
 
 class FleetIncidentStatus(msgspec.Struct, frozen=True, kw_only=True):
-    """The fields of a status response that an upgrade reads. Older managers send no `incidents`."""
+    """The fields of a status response that an upgrade reads."""
 
     plan_time: PlanTime
     alarms: tuple[Sentence, ...]
     """The text of each active alert."""
-    incidents: tuple[Incident, ...] | None = None
+    incidents: tuple[Incident, ...]
 
 
 class PreUpgradeIncidents(msgspec.Struct, frozen=True, kw_only=True):
     """The problems that a fleet had before an upgrade."""
 
     incident_ids: frozenset[str] = frozenset()
-    """For an older manager, the texts of its alerts."""
-    unreported_until_s: PlanTime = 0.0
-    """The plan time at which an older manager was asked. It reported only some kinds of incident."""
 
 
 def incident_baseline(
     status: FleetIncidentStatus, ids_expected_from_upgrade: Iterable[str] = ()
 ) -> PreUpgradeIncidents:
-    if status.incidents is None:
-        known = frozenset({*status.alarms, *ids_expected_from_upgrade})
-        return PreUpgradeIncidents(incident_ids=known, unreported_until_s=status.plan_time)
     active_ids = (incident.id for incident in status.incidents)
     return PreUpgradeIncidents(incident_ids=frozenset({*active_ids, *ids_expected_from_upgrade}))
 
@@ -71,8 +66,6 @@ def _is_accepted(incident: Incident, accepted_causes: Collection[str]) -> bool:
 def new_incident_summaries(
     status: FleetIncidentStatus, baseline: PreUpgradeIncidents, accepted_causes: Collection[str] = ()
 ) -> list[str]:
-    if status.incidents is None:
-        return [alert for alert in status.alarms if alert not in baseline.incident_ids]
     return [
         incident.summary
         for incident in status.incidents
@@ -80,5 +73,4 @@ def new_incident_summaries(
         and not incident.has_never_worked
         and not _is_accepted(incident, accepted_causes)
         and not _describes_resources(incident)
-        and (incident.started_s is None or incident.started_s >= baseline.unreported_until_s)
     ]

@@ -35,7 +35,5 @@ def as_alert(text: str) -> ProcessAlert:
 
 
 def stored_alert(text: str, kind: str) -> ProcessAlert:
-    """Return an alert in a heartbeat. Releases up to 0.7 store no kind, and newer ones may know more."""
-    if not kind and text.startswith("ClientMap: maxmind: "):
-        kind = AlertKind.GEOIP_FILE
+    """Return an alert in a heartbeat. A newer release may know more kinds."""
     return ProcessAlert(text, next((each for each in AlertKind if each == kind), AlertKind.OTHER))

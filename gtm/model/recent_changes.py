@@ -9,7 +9,6 @@ import msgspec
 from gtm.model.affected_services import AffectedServices
 from gtm.model.ids import AuditSequenceNumber, DnsName, DocumentName, PlanTime, ServiceName, UserName
 
-FEATURE = "undo-if-broken"
 WATCH_WINDOW_S = 120.0
 """How long the managers watch a change that has `--undo-if-broken`."""
 RECOVERY_WINDOW_S = 90.0

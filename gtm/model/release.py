@@ -3,8 +3,27 @@
 
 import re
 
+MINIMUM_VERSION = "0.8.0"
+"""The oldest release whose processes and Envoy bootstraps may run beside this one."""
+HEARTBEAT_FEATURES = (
+    "single-active",
+    "single-active-leader",
+    "client-areas",
+    "ingress-checks",
+    "host-owners",
+    "revocations",
+    "probe-checks",
+    "undo-if-broken",
+)
+"""A process of the minimum version turns each of these off while another process does not list it."""
+
 
 def release_of(version: str) -> tuple[int, ...]:
     """Return the major and minor number. A development build counts as its release, and other text as 0.0."""
     match = re.match(r"(\d{1,9})\.(\d{1,9})", version)
     return tuple(map(int, match.groups())) if match else (0, 0)
+
+
+def is_too_old(version: str) -> bool:
+    """Every release reports its version, so an empty one means that nothing has reported."""
+    return bool(version) and release_of(version) < release_of(MINIMUM_VERSION)

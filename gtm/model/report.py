@@ -213,9 +213,6 @@ class Exposure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The load balancers and backends of each host. Older agents omit this field and `backends`."""
     backends: tuple[BackendHealth, ...] = ()
     """The pods of each backend Service, sorted by name."""
-    legacy_counts: tuple[LocalityHealth, ...] | None = None
-    """The counts that an older agent would report, if they differ. Empty if it would not report the service.
-    They apply until all agents of the service are upgraded."""
     path_only_hosts: tuple[HttpHost, ...] = ()
     """The hosts that can be requested at their `path` but not at `/`, sorted. They are listed apart because
     older witnesses request `/`."""
@@ -366,13 +363,13 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     ejected: dict[ServiceName, EndpointCount] = {}
     """By service, the endpoints and peer gateways that outlier detection has ejected (up to 100 services)."""
     old_bootstrap: bool = False
-    """The Envoy has no internal listeners, so it lacks peer pools and adaptive concurrency limits."""
+    """Whether the Envoy's bootstrap is older than the minimum version. Read `is_too_old` instead."""
     counts_responses: bool = False
-    """Whether the Envoy, its bootstrap and its agent are new enough to count failed calls by service."""
+    """Whether the Envoy counts failed calls by service."""
     needs_restart_to_count: bool = False
-    """Whether only an old bootstrap keeps the Envoy from counting them."""
+    """An agent of the minimum version sets this instead of `old_bootstrap` for most old bootstraps."""
     keeps_sessions: bool = False
-    """Whether the Envoy's bootstrap and its agent are new enough to keep TCP sessions through edits."""
+    """Whether the Envoy keeps TCP sessions through edits. Only managers of the minimum version read it."""
     logs_handshakes: bool = False
     """Whether the Envoy counts partners' failed TLS handshakes. It must have started with such an agent."""
     backend_traffic: dict[ServiceName, SideTraffic] = {}
@@ -383,5 +380,10 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """The most worker threads that a replica runs, or 0 if none has reported them."""
     denied_ports: tuple[PortNumber, ...] = ()
     """The egress and private TCP ports that keep closing connections from outside the private ranges."""
+
+    @property
+    def is_too_old(self) -> bool:
+        return self.old_bootstrap or self.needs_restart_to_count
+
     denied_services: dict[str, tuple[ServiceName, ...]] = {}
     """By `Denial`, up to 200 services whose calls the gateway itself keeps ending in that way."""

@@ -12,7 +12,6 @@ import msgspec
 from gtm.model.document import Federation
 from gtm.model.ids import Sentence, ServiceName
 
-FEATURE = "revocations"
 FLEET = "_fleet"
 """The name of the record for the connections between clusters. Other records have a Federation's name."""
 

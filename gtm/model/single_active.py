@@ -9,10 +9,6 @@ from gtm.model.ids import ClusterName, GatewayName
 
 NO_CHECK = "endpoints without a valid health check"
 """The `unsupported_check` in the report of such endpoints."""
-FEATURE = "single-active"
-"""Listed in the heartbeat of every process that enforces these records."""
-LEADER_FEATURE = "single-active-leader"
-"""Listed in the heartbeat of every process that supports `singleActive: leader` (ADR 0048)."""
 
 
 class SwitchoverStage(StrEnum):

@@ -119,7 +119,7 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     pending_deletion_count: int | msgspec.UnsetType = msgspec.UNSET
     """The total number of those keys."""
     features: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The features that this process supports, of those that need support from the whole fleet."""
+    """Always `HEARTBEAT_FEATURES`. Only processes of the minimum version read it."""
     late_checks: LateChecks | msgspec.UnsetType = msgspec.UNSET
     """Set while the witness's health checks of targets keep starting late."""
     overdue_server_certificates: tuple[OverdueServerCertificate, ...] | msgspec.UnsetType = msgspec.UNSET

@@ -57,14 +57,14 @@ def finding_on(
 def with_subjects(
     findings: Iterable[str], subjects: Iterable[Mapping[str, str]]
 ) -> Iterator[tuple[str, str, str]]:
-    """Yield the text, severity and resource of each finding in a response, from its `finding_subjects`."""
+    """Yield the text, severity and resource of each finding in a response, from its `finding_subjects`.
+
+    The warnings of the preview come last, and have no subject.
+    """
     remaining = iter(subjects)
     for text in findings:
-        if subject := next(remaining, None):
-            yield text, subject["severity"], subject["document"]
-        else:  # Managers up to 0.7 send only the text.
-            severity, _, rest = text.partition(": ")
-            yield text, severity, rest.partition(": ")[0]
+        subject = next(remaining, {"severity": Severity.WARNING, "document": ""})
+        yield text, subject["severity"], subject["document"]
 
 
 def sort_by_severity(findings: Iterable[Finding]) -> list[Finding]:

@@ -30,11 +30,9 @@ def uncounted_clusters(world: World) -> list[ClusterName]:
 
 
 def gateways_to_restart(world: World) -> dict[ClusterName, list[str]]:
-    """Return the gateways that would count their callers' responses with a new bootstrap, by cluster."""
+    """Return the gateways whose bootstrap is too old to count their callers' responses, by cluster."""
     found = {
-        cluster: sorted(
-            name for name, each in gateways.items() if each.connected and each.needs_restart_to_count
-        )
+        cluster: sorted(name for name, each in gateways.items() if each.connected and each.is_too_old)
         for cluster, gateways in world.gateways.items()
         if world.has_member_agent(cluster)
     }

@@ -203,13 +203,6 @@ def _gateway_deviation_lines(service: ServiceInputs, world: World) -> list[Expla
                 hosts = "1 endpoint or peer gateway" if count == 1 else f"{count} endpoints or peer gateways"
                 text = f"gateway {name} has ejected {hosts}, so its traffic may differ from the plan"
                 lines.append(ExplanationLine(step="ejection", subject=cluster, text=text))
-            if (
-                status.old_bootstrap
-                and service.spec.adaptive_concurrency
-                and cluster in service.report_by_cluster
-            ):
-                text = f"gateway {name} does not apply adaptiveConcurrency: restart it with a new bootstrap"
-                lines.append(ExplanationLine(step="gateways", subject=cluster, text=text))
     return lines
 
 

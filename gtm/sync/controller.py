@@ -342,12 +342,7 @@ class SyncController:
         accepted = {
             key_of(manifest) for _, manifest in caches_and_manifests if results[key_of(manifest)].accepted
         }
-        try:
-            rows = {row["name"]: row for row in await self._managers.get("rollouts")}
-        except ConfigError:
-            if accepted:
-                raise
-            rows = {}  # a manager of 0.1.0 knows neither the kind nor the route
+        rows = {row["name"]: row for row in await self._managers.get("rollouts")}
         stored = {key_of(resource): resource for resource in stored_resources}
         rollouts = {
             key_of(manifest): with_recorded_trigger(

@@ -50,7 +50,7 @@ class Deleter:
         try:
             await writer.delete(keys, confirmed_digest=confirmed)
         except (ConfigError, GuardRefused) as error:
-            lines, by_name = str(error).splitlines(), error.by_resource
+            lines, by_name = str(error).splitlines(), error.by_resource or {}
         else:
             _log.info("documents_deleted", documents=[str(key) for key in keys])
             return True
@@ -58,8 +58,6 @@ class Deleter:
             digest = deletion_digest({key: writer.stored[key] for key in keys})
             await _record(writer, dict.fromkeys(keys, ""), digest)
             return False
-        if by_name is None:  # Managers up to 0.7 name the resources only in the text.
-            by_name = {name: message for name, _, message in (line.partition(": ") for line in lines)}
         named = {key: by_name[str(key)] for key in keys if str(key) in by_name}
         await _record(writer, named or dict.fromkeys(keys, lines[0]), confirmed)
         others = [key for key in keys if key not in named] if named else []

@@ -110,7 +110,7 @@ def generation_of(manifest: JsonObject) -> int:
 def _host_status(
     manifest: JsonObject, result: ObjectSyncResult, all_hosts: Iterable[JsonObject], now_timestamp: str
 ) -> tuple[list[ConditionPart], JsonObject]:
-    """Return the condition and the fields that follow from the hosts. Older managers report no hosts."""
+    """Return the condition and the fields that follow from the hosts."""
     hosts = sorted(all_hosts, key=lambda host: (host["served"], host["name"]))
     conditions, summary = [], result.reason_code
     if unserved := [host for host in hosts if not host["served"]]:
@@ -184,10 +184,9 @@ def cluster_state(cluster_statuses: Iterable[JsonObject], cluster_name: str) -> 
 def service_state(share_rows_by_cluster: Mapping[str, JsonObject]) -> JsonObject:
     """Return the status fields of a GlobalService: shares and endpoints by cluster, from `shares`.
 
-    The shares are not weighted by demand, because every drift of it would then cause a write. Older managers
-    have only `share`, which they do not weight.
+    The shares are not weighted by demand, because every drift of it would then cause a write.
     """
-    shares = {name: row.get("unweighted_share", row["share"]) for name, row in share_rows_by_cluster.items()}
+    shares = {name: row["unweighted_share"] for name, row in share_rows_by_cluster.items()}
     cluster_shares = tuple(
         ClusterSharePart(
             name=name,

@@ -35,7 +35,7 @@ class ResourceWriter:
         """Return the names of the resources that changed."""
         body: JsonObject = {"text": "\n---\n".join(map(json.dumps, resources))}
         if undo_if_broken:
-            body["undo_if_broken"] = True  # an older manager rejects the field
+            body["undo_if_broken"] = True
         response = await self._send(self._managers.post, body, list(map(key_of, resources)))
         self._record_warnings(list(map(key_of, resources)), response)
         return list(response["written"])
@@ -43,11 +43,11 @@ class ResourceWriter:
     async def delete(self, keys: Sequence[DocumentKey], *, confirmed_digest: str = "") -> None:
         body = _deletion(keys)
         if confirmed_digest:
-            body["confirm"] = confirmed_digest  # an older manager rejects the field
+            body["confirm"] = confirmed_digest
         self._record_warnings(keys, await self._send(self._managers.delete, body, keys))
 
     async def is_mass_deletion(self, keys: Sequence[DocumentKey]) -> bool | None:
-        """Return None if the managers do not say, as older ones do not."""
+        """Return None if the managers reject the dry run."""
         try:
             response = await self._managers.delete("documents", {**_deletion(keys), "dry_run": True})
         except (ConfigError, GuardRefused):

@@ -13,7 +13,6 @@ second line, the fields of `_RESULT`.
 """
 
 from collections.abc import Iterable, Mapping
-from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from functools import lru_cache
 from typing import NamedTuple
@@ -29,7 +28,6 @@ from envoy.extensions.upstreams.http.v3.http_protocol_options_pb2 import HttpPro
 
 from gtm.health.link_checks import POLL_INTERVAL_S, TIMEOUT_S, LinkCheck, LinkFailure
 from gtm.xds.gates.envoy_gates import control_socket_path
-from gtm.xds.gateway.log_control import LOG_CONTROL
 from gtm.xds.resource import CLUSTER, LISTENER, SECRET, Resource, UpdatedResources, XdsSnapshot, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import HTTP_OPTIONS
@@ -84,12 +82,11 @@ class LinkCheckInserter:
         self._source_clusters: Mapping[str, Resource] | None = None
         self._clusters: Mapping[str, Resource] = {}
 
-    def apply(self, snapshot: XdsSnapshot, extensions: AbstractSet[str]) -> XdsSnapshot:
-        """An Envoy that has no callers, no trust bundle or an old bootstrap checks nothing."""
+    def apply(self, snapshot: XdsSnapshot) -> XdsSnapshot:
+        """An Envoy that has no callers or no trust bundle checks nothing."""
         listeners = snapshot.of(LISTENER)
         egress, public = listeners.get(names.ListenerName.EGRESS), listeners.get(names.ListenerName.PUBLIC)
-        is_capable = {names.INTERNAL_LISTENERS, LOG_CONTROL} <= extensions
-        if not (is_capable and (egress or public) and names.GATEWAY_TRUST in snapshot.of(SECRET)):
+        if not ((egress or public) and names.GATEWAY_TRUST in snapshot.of(SECRET)):
             return snapshot
         # Later stages skip a mapping that they have seen, so an endpoint update must not create new ones.
         if (egress, public) != self._inputs:

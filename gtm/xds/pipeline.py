@@ -23,7 +23,8 @@ from gtm.model.ids import MonotonicTime, ServiceKey
 from gtm.xds.gates.envoy_gates import EnvoyGates
 from gtm.xds.gates.idle_checks import with_min_check_interval
 from gtm.xds.gateway import capabilities
-from gtm.xds.gateway.attempt_stats import can_count_responses
+from gtm.xds.gateway.attempt_stats import can_count_attempts
+from gtm.xds.gateway.bootstrap_markers import is_supported_bootstrap
 from gtm.xds.gateway.drill_faults import FaultRuntimeValues, with_faults
 from gtm.xds.gateway.localize import (
     EndpointsByService,
@@ -33,7 +34,6 @@ from gtm.xds.gateway.localize import (
     add_local_endpoints,
     build_gateway_snapshot,
 )
-from gtm.xds.gateway.log_control import LOG_CONTROL
 from gtm.xds.gateway.metadata_pins import MetadataPins
 from gtm.xds.gateway.unreachable_peers import avoid_unreachable_peers
 from gtm.xds.internal_hops import InternalHopInserter
@@ -42,7 +42,6 @@ from gtm.xds.removed_hosts import RemovedHosts
 from gtm.xds.resource import XdsSnapshot
 from gtm.xds.resources.cluster.checked_connections import CheckAnnouncer
 from gtm.xds.resources.cluster.endpoints import GatewayAddress
-from gtm.xds.resources.names import INTERNAL_LISTENERS
 
 
 class GatewayPipeline:
@@ -98,7 +97,10 @@ class ReplicaPipeline:
         return snapshot
 
     def steps(self) -> tuple[Callable[[XdsSnapshot, AbstractSet[str]], XdsSnapshot], ...]:
-        """Return the passes in order. Each takes the Envoy's extensions, and does only what they support."""
+        """Return the passes in order. Each takes the Envoy's extensions, and does only what they support.
+
+        A bootstrap that is too old may lack internal listeners, so it gets no gates, hops or link checks.
+        """
         return (
             # Gates wrap the sockets that this changes.
             self._announce_checks,
@@ -107,7 +109,6 @@ class ReplicaPipeline:
             capabilities.remove_missing_loggers,
             capabilities.exempt_internal_listeners,
             capabilities.count_attempts,
-            capabilities.count_backend_traffic,
             # This copies ingress filter chains for larger stream windows, so they must have their loggers.
             self._add_internal_hops,
             # This moves the TCP proxies' settings to ECDS, where the passes above would not find them.
@@ -124,24 +125,26 @@ class ReplicaPipeline:
         self, snapshot: XdsSnapshot, extensions: AbstractSet[str], now_s: MonotonicTime
     ) -> XdsSnapshot:
         """This follows the phased update, because only the published routes show which domains are free."""
-        return self.removed_hosts.apply(snapshot, now_s) if can_count_responses(extensions) else snapshot
+        return self.removed_hosts.apply(snapshot, now_s) if can_count_attempts(extensions) else snapshot
 
     def _announce_checks(self, snapshot: XdsSnapshot, _extensions: AbstractSet[str]) -> XdsSnapshot:
         return self.check_announcer.apply(snapshot)
 
     def _add_gates(self, snapshot: XdsSnapshot, extensions: AbstractSet[str]) -> XdsSnapshot:
-        if {INTERNAL_LISTENERS, LOG_CONTROL} <= extensions:
+        if is_supported_bootstrap(extensions):
             return self.gates.apply(snapshot)
         return self.gates.apply_without_gates(snapshot)
 
     def _add_internal_hops(self, snapshot: XdsSnapshot, extensions: AbstractSet[str]) -> XdsSnapshot:
-        return capabilities.add_internal_hops(snapshot, extensions, self.hops)
+        return self.hops.apply(snapshot) if is_supported_bootstrap(extensions) else snapshot
 
     def _pin_metadata(self, snapshot: XdsSnapshot, extensions: AbstractSet[str]) -> XdsSnapshot:
         return self.pins.apply(snapshot) if extensions else snapshot  # Only a real Envoy lists extensions.
 
     def _add_link_checks(self, snapshot: XdsSnapshot, extensions: AbstractSet[str]) -> XdsSnapshot:
-        return self.link_checks.apply(snapshot, extensions) if self.link_checks else snapshot
+        if self.link_checks and is_supported_bootstrap(extensions):
+            return self.link_checks.apply(snapshot)
+        return snapshot
 
 
 def add_runtime_layer(snapshot: XdsSnapshot, faults: FaultRuntimeValues, gates: EnvoyGates) -> XdsSnapshot:

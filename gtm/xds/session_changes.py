@@ -5,7 +5,7 @@ It builds the listeners that Envoy gets before and after the change, and compare
 """
 
 import re
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Network, IPv6Network, collapse_addresses
 
 from envoy.config.listener.v3.listener_components_pb2 import FilterChain
@@ -56,16 +56,10 @@ def closed_session_warnings(stored_world: World, new_world: World) -> list[Findi
     if old.documents == new.documents:
         return []
     old_plan, new_plan = compute_plan(old)[0], compute_plan(new)[0]
-    layouts = {
-        status.keeps_sessions
-        for gateways in old.gateways.values()
-        for status in gateways.values()
-        if status.connected
-    } or {True}
     closed: dict[str, dict[str, list[FilterChain]]] = {}
     for cluster in _representative_clusters(old, new):
         before, after = build_snapshot(old, old_plan, cluster), build_snapshot(new, new_plan, cluster)
-        for service, path, chain in (*_at_gateways(before, after, layouts), *_at_sidecars(before, after)):
+        for service, path, chain in (*_at_gateways(before, after), *_at_sidecars(before, after)):
             closed.setdefault(service, {}).setdefault(path, []).append(chain)
     return [_warning(service, closed[service]) for service in sorted(closed)]
 
@@ -89,23 +83,19 @@ def _representative_clusters(old: World, new: World) -> list[ClusterName]:
     return sorted(chosen)
 
 
-def _at_gateways(
-    before: XdsSnapshot, after: XdsSnapshot, layouts: Iterable[bool]
-) -> Iterator[tuple[str, str, FilterChain]]:
+def _at_gateways(before: XdsSnapshot, after: XdsSnapshot) -> Iterator[tuple[str, str, FilterChain]]:
     snapshots = [
         GatewayPipeline().build(assignment, {_GATEWAY: _NO_KEYS}, {})[_GATEWAY.name]
         for assignment in (before, after)
     ]
-    for keeps_sessions in layouts:
-        # This is the only extension that decides which changes drain a filter chain.
-        extensions = {TCP_SESSIONS} if keeps_sessions else set()
-        replica = ReplicaPipeline(EnvoyGates(_GATEWAY.name, nonce=""))
-        old, new = (replica.adapt(snapshot, extensions) for snapshot in snapshots)
-        for name, listener in old.of(LISTENER).items():
-            path = "between clusters" if name == names.ListenerName.INGRESS else "at gateways"
-            for chain in _drained_chains(listener, new.of(LISTENER).get(name)):
-                if service := _service_of(chain):
-                    yield service, path, chain
+    # No other extension decides which changes drain a filter chain.
+    replica = ReplicaPipeline(EnvoyGates(_GATEWAY.name, nonce=""))
+    old, new = (replica.adapt(snapshot, {TCP_SESSIONS}) for snapshot in snapshots)
+    for name, listener in old.of(LISTENER).items():
+        path = "between clusters" if name == names.ListenerName.INGRESS else "at gateways"
+        for chain in _drained_chains(listener, new.of(LISTENER).get(name)):
+            if service := _service_of(chain):
+                yield service, path, chain
 
 
 def _service_of(chain: FilterChain) -> str:

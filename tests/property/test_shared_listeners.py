@@ -19,13 +19,14 @@ from gtm.routing.compute import compute_plan
 from gtm.store import keys
 from gtm.store.fold import restore_world
 from gtm.xds.gates.envoy_gates import EnvoyGates
+from gtm.xds.gateway.bootstrap_markers import MARKERS
 from gtm.xds.gateway.localize import GatewayTlsKeyPairs, LocalGateway
 from gtm.xds.listener_changes import LISTENER_KINDS, listener_replacement_warnings
 from gtm.xds.patches.wasm_placeholders import with_extension_configs
 from gtm.xds.pipeline import GatewayPipeline, ReplicaPipeline
 from gtm.xds.resource import CLUSTER, LISTENER, SIDECAR
 from gtm.xds.resources.http_filters.wasm import build_module_config
-from gtm.xds.resources.names import INTERNAL_LISTENERS, ListenerName
+from gtm.xds.resources.names import ListenerName
 from gtm.xds.snapshot import build_snapshot
 from tests.golden.render import case_names, read_input
 
@@ -116,7 +117,7 @@ def world_of(records):
 def gateway_config(assignment):
     snapshot = GatewayPipeline().build(assignment, {GATEWAY: KEYS}, {})[GATEWAY.name]
     snapshot = with_extension_configs(snapshot, lambda plugin: build_module_config(plugin, b"module"))
-    return ReplicaPipeline(EnvoyGates(GATEWAY.name, "")).adapt(snapshot, {INTERNAL_LISTENERS})
+    return ReplicaPipeline(EnvoyGates(GATEWAY.name, "")).adapt(snapshot, MARKERS)
 
 
 def shared_parts(world):

@@ -7,7 +7,6 @@ import pytest
 
 from gtm.incidents.clusters import cluster_incidents
 from gtm.model.ids import ServiceKey
-from gtm.model.vote import WitnessHeartbeat
 from gtm.routing.target_status import target_statuses
 from gtm.store import keys
 from tests.simulation.ingress_fleet import REFUSED, IngressFleet
@@ -244,18 +243,6 @@ def test_ingress_check_tcp_stops_the_requests_and_ends_their_failures():
     assert fleet.served_by("eu") == ["shop/a"]
     assert {address for address, _ in fleet.requests} == {"10.1.0.1", "10.2.0.1"}
     assert "its ingressCheck is TCP" in fleet.warnings()[0]
-
-
-def test_http_votes_move_nothing_while_an_older_planner_runs():
-    fleet = IngressFleet(["shop/a"])
-    fleet.store.put(keys.heartbeat("old"), WitnessHeartbeat(instance="old", sequence=1, roles=("dns",)))
-    fleet.errors["eu"] = "HTTP 503"
-    fleet.run(30)
-    assert fleet.served_by("eu") == ["shop/a"]
-    assert "too old" in fleet.warnings()[0]
-    fleet.store.put(keys.heartbeat("old"), None)
-    fleet.run(1)
-    assert fleet.served_by("us") == ["shop/a"]
 
 
 def test_an_address_gets_three_requests_every_five_seconds_and_each_host_has_its_turn():

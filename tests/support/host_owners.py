@@ -14,7 +14,7 @@ from gtm.manager.outputs.external_dns import publication_inputs
 from gtm.manager.planning._idle import carry_forward
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import DnsPublication, DnsZone, GlobalService
-from gtm.model.hosts.ownership import FEATURE, SYNC_SOURCE
+from gtm.model.hosts.ownership import SYNC_SOURCE
 from gtm.model.hosts.status import HostStatuses
 from gtm.model.ids import ServiceKey
 from gtm.model.report import (
@@ -81,13 +81,13 @@ def report(namespace: str, *hosts: str) -> ServiceReport:
 class Fleet:
     """Each change is followed by the planner's ledger writes, until it has none."""
 
-    def __init__(self, *documents, is_upgraded: bool = True, observe_by_default: bool = False) -> None:
+    def __init__(self, *documents, observe_by_default: bool = False) -> None:
         self.world, self.cycle = World(), Cycle()
         self.host_writes = 0
         self._observe_by_default = observe_by_default
         self.put({keys.CLOCK: 1000.0, keys.profile("eu"): PROFILE, keys.profile("us"): PROFILE})
         for name in ("eu", "us", "manager"):
-            self.heartbeat(name, is_upgraded=is_upgraded and name == "manager")
+            self.heartbeat(name)
         witness = {"metadata": {"name": "manager"}, "spec": {"site": "hq", "region": "hq"}}
         self.apply(codec.KINDS["Witness"].model_validate(witness), cluster_document("eu", "eu.test"))
         self.apply(cluster_document("us", "us.test"), *documents)
@@ -123,9 +123,8 @@ class Fleet:
         for document in documents:
             self.put({keys.document(document.key): document})
 
-    def heartbeat(self, name: str, *, is_upgraded: bool = True) -> None:
-        features = (FEATURE,) if is_upgraded else ()
-        self.put({keys.heartbeat(name): WitnessHeartbeat(instance=name, sequence=1, features=features)})
+    def heartbeat(self, name: str) -> None:
+        self.put({keys.heartbeat(name): WitnessHeartbeat(instance=name, sequence=1)})
 
     def export(self, service: str, *hosts: str, cluster: str = "eu") -> None:
         key = ServiceKey.parse(service)

@@ -9,7 +9,6 @@ import msgspec
 from gtm.kubernetes.objects import ObjectChange
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import DnsZone, Document, GlobalService
-from gtm.model.hosts.ownership import FEATURE
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.persistent_map import Map
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts, Served, ServiceReport
@@ -148,9 +147,7 @@ def fleet_world(
         ]
         profiles[cluster] = ClusterProfile(gateways=tuple(gateways))
     clusters = [cluster_document(name, f"{name}.test") for name in reports_by_cluster]
-    heartbeats = {
-        name: WitnessHeartbeat(instance=name, sequence=1, features=(FEATURE,)) for name in reports_by_cluster
-    }
+    heartbeats = {name: WitnessHeartbeat(instance=name, sequence=1) for name in reports_by_cluster}
     return World(
         position=Position(1, 1),
         clock=1000.0,

@@ -19,7 +19,6 @@ from gtm.xds.nack.recovery import NackRecoveryState
 from gtm.xds.pipeline import add_runtime_layer
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import LISTENER, RUNTIME, XdsSnapshot
-from gtm.xds.resources.names import BACKEND_TRAFFIC
 from gtm.xds.server.load_reports import GatewayLoad
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm_agent.gateways.denials import services_by_denial
@@ -97,7 +96,6 @@ class GatewayReplicas:
             ejected=dict(sorted(ejected.items())),
             old_bootstrap=any(status.old_bootstrap for status in statuses),
             counts_responses=all(status.counts_responses for status in statuses if status.connected),
-            needs_restart_to_count=any(each.connected and each.needs_restart_to_count for each in statuses),
             logs_handshakes=all(status.logs_handshakes for status in statuses),
             backend_traffic=self._drained_traffic(),
             workers=max(status.workers for status in statuses),
@@ -223,7 +221,7 @@ class GatewayReplicas:
     def record_backend_traffic(self, node_id: str, traffic_by_service: Mapping[str, SideTraffic]) -> None:
         """Record an Envoy's traffic to local endpoints, unless that Envoy cannot count all of it."""
         extensions = self.extensions.get(node_id, frozenset())
-        if BACKEND_TRAFFIC in extensions and can_count_attempts(extensions):
+        if can_count_attempts(extensions):
             self._backend_traffic[node_id] = traffic_by_service
             if self._drain_scopes:
                 self._on_change()

@@ -18,7 +18,8 @@ from gtm.model.report import GatewayStatus, Nack, SideTraffic
 from gtm.runtime.waiting import wait_for_event
 from gtm.xds.gates.control import MAX_WAIT_S, GateCounters
 from gtm.xds.gates.envoy_gates import EnvoyGates, GateOrders
-from gtm.xds.gateway.attempt_stats import can_count_attempts, can_count_responses
+from gtm.xds.gateway.attempt_stats import can_count_attempts
+from gtm.xds.gateway.bootstrap_markers import is_supported_bootstrap
 from gtm.xds.link_checks import LinkCheckInserter
 from gtm.xds.nack.recovery import (
     NackRecoveryState,
@@ -41,8 +42,7 @@ from gtm.xds.pipeline import ReplicaPipeline
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import ASSIGNMENT, CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot
 from gtm.xds.resources.listener.drain import has_drain_chain_prefix
-from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS
-from gtm.xds.resources.names import INTERNAL_LISTENERS, ListenerName
+from gtm.xds.resources.names import ListenerName
 from gtm.xds.server.load_reports import GatewayLoad
 from gtm_agent.gateways.denials import RepeatedDenials
 
@@ -336,11 +336,9 @@ class GatewaySession:
             since_s=self.status.since_s,
             remaining=dict(self._traffic_by_listener) if self._is_drained() else {},
             ejected=self._ejected if self._client.connected else {},
-            old_bootstrap=bool(self.extensions) and INTERNAL_LISTENERS not in self.extensions,
-            counts_responses=can_count_responses(self.extensions),
-            needs_restart_to_count=can_count_attempts(self.extensions)
-            and not can_count_responses(self.extensions),
-            keeps_sessions=TCP_SESSIONS in self.extensions,
+            old_bootstrap=bool(self.extensions) and not is_supported_bootstrap(self.extensions),
+            counts_responses=can_count_attempts(self.extensions),
+            keeps_sessions=bool(self.extensions),
             logs_handshakes=self._client.logs_handshakes,
             workers=self._workers,
             denied_ports=self._denied.ports if self._client.connected else (),

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from gtm.model.report import BackendHealth, BackendPath, Exposure, HostGroup, HttpHost, LocalityHealth
+from gtm.model.report import BackendHealth, BackendPath, Exposure, HostGroup, HttpHost
 from gtm_agent.services import DiscoveredService, HostRoute
 
 _MAX_HTTP_HOSTS = 1000
@@ -19,7 +19,6 @@ def describe_exposure(
     service: DiscoveredService,
     backends: tuple[BackendHealth, ...],
     public_gateways: Sequence[str],
-    legacy_counts: tuple[LocalityHealth, ...] | None,
 ) -> Exposure | None:
     """Add the state of each host to the service's exposure. Only `public_gateways` have addresses."""
     if service.exposed_hosts is None or not service.host_routes:
@@ -63,7 +62,6 @@ def describe_exposure(
             for (gateways, names, paths), hosts in groups.items()
         ),
         backends=tuple(replace(backend, is_optional=backend.name in optional) for backend in backends),
-        legacy_counts=legacy_counts,
     )
 
 

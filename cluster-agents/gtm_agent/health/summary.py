@@ -141,9 +141,6 @@ def summarize(
     is empty.
     """
     backends = _backend_health(service, evaluated_endpoints, default_region)
-    legacy_counts = (
-        _legacy_counts(service, evaluated_endpoints, default_region) if service.host_routes else None
-    )
     if service.has_only_hosts:
         evaluated_endpoints = _lasting_endpoints(evaluated_endpoints)
         localities = list(least_healthy(backends, default_region))
@@ -152,8 +149,6 @@ def summarize(
             # With no endpoints at all, the cluster would not even be a last resort.
             evaluated_endpoints = _lasting_endpoints(evaluated_endpoints) or evaluated_endpoints
         localities = _count_by_locality(evaluated_endpoints, default_region)
-    if legacy_counts == tuple(localities):
-        legacy_counts = None
     for name, labels in sorted(labels_by_subset.items()):
         members = [
             evaluated
@@ -180,7 +175,7 @@ def summarize(
         ),
         generation=service.static_source_generation,
         export=service.export or msgspec.UNSET,
-        exposure=describe_exposure(service, backends, served.public, legacy_counts) or msgspec.UNSET,
+        exposure=describe_exposure(service, backends, served.public) or msgspec.UNSET,
         doubt=next(
             (
                 evaluated.inconclusive_reason[:_MAX_REASON]
@@ -210,18 +205,6 @@ def _lasting_endpoints(endpoints: Sequence[EvaluatedEndpoint]) -> Sequence[Evalu
         for evaluated in endpoints
         if not (evaluated.endpoint.is_starting or evaluated.endpoint.draining)
     ]
-
-
-def _legacy_counts(
-    service: DiscoveredService, evaluated_endpoints: Sequence[EvaluatedEndpoint], default_region: str
-) -> tuple[LocalityHealth, ...]:
-    """Count as older agents do: with starting and terminating pods, and an ALB action as an empty backend."""
-    if not service.has_only_hosts:
-        return tuple(_count_by_locality(evaluated_endpoints, default_region))
-    backends = _count_by_backend(service, service.backing_services, evaluated_endpoints, default_region)
-    if service.has_alb_action:
-        backends += (BackendHealth(name=""),)
-    return least_healthy(backends, default_region) if backends else ()
 
 
 def _backend_health(

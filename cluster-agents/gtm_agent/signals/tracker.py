@@ -10,7 +10,7 @@ from prometheus_client import CollectorRegistry, Gauge
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.ids import ServiceKey
 from gtm.runtime.waiting import wait_for_event
-from gtm.xds.gateway.attempt_stats import can_count_responses
+from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad
 from gtm_agent.gateways.replica_set import GatewayReplicas
 from gtm_agent.health.observer import ObservedService
@@ -102,7 +102,7 @@ class SignalTracker:
 
     def _counts_all_responses(self) -> bool:
         nodes = (each for gateway in self._gateways.values() for each in gateway.extensions.values())
-        return all(map(can_count_responses, nodes))
+        return all(map(can_count_attempts, nodes))
 
     def _count_unsupported(self) -> int:
         return sum(gateway.lacks_signals for gateway in self._gateways.values())

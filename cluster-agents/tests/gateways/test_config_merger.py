@@ -358,5 +358,5 @@ async def test_an_older_envoy_gets_only_supported_extensions_and_counts_as_synce
     stage.acknowledge()
     assert stage.desk.status.applied_digest == stage.desk.status.wanted_digest != ""
     stage.desk.set_extensions(frozenset({"envoy.access_loggers.stats"}))
-    assert stage.published[-1].of(LISTENER)["egress"] == counted
+    assert b"access_loggers.stats" in stage.published[-1].of(LISTENER)["egress"].body
     stage.desk.close()

@@ -17,10 +17,10 @@ from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
 from gtm.xds.gates.control import GateCounters
 from gtm.xds.gates.gate import Gate
+from gtm.xds.gateway.bootstrap_markers import MARKERS
 from gtm.xds.gateway.localize import LocalEndpoint, add_local_endpoints
-from gtm.xds.gateway.log_control import LOG_CONTROL
 from gtm.xds.protocol.client_status import ClientStatus
-from gtm.xds.resources.names import INTERNAL_LISTENERS, LOCAL_ZONE
+from gtm.xds.resources.names import LOCAL_ZONE
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.gateways.gate_controller import GateController
@@ -42,9 +42,7 @@ def assignment(active_cluster, **fields):
 
 
 class Agent:
-    def __init__(
-        self, state_dir, *node_ids, pods=0, pod_names=(), extensions=(INTERNAL_LISTENERS, LOG_CONTROL)
-    ):
+    def __init__(self, state_dir, *node_ids, pods=0, pod_names=(), extensions=MARKERS):
         gateways = (GatewaySettings.model_construct(name="gw", service="gtm/gateway"),)
         settings = AgentSettings.model_construct(cluster="eu", state_dir=state_dir, gateways=gateways)
         self.replicas = GatewayReplicas("gw", SnapshotCache(), lambda: None)

@@ -8,7 +8,7 @@ from gtm.model.ids import Position
 from gtm.xds.phased_updates.route_tables import read_hosts
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import ROUTE, make_resource, make_snapshot
-from gtm.xds.resources.names import RESPONSE_COUNTS, SIGNALS
+from gtm.xds.resources.names import LOAD_REPORT_MARKERS, SIGNALS
 from gtm_agent.gateways.session import GatewaySession
 
 LOGGERS = {"envoy.access_loggers.stats", "envoy.access_loggers.extension_filters.cel"}
@@ -20,7 +20,7 @@ def snapshot_of(*services):
     return make_snapshot(Position(0, 0), [routes])
 
 
-@pytest.mark.parametrize(("counts", "added"), [({RESPONSE_COUNTS}, ["removed:shop:web"]), (set(), [])])
+@pytest.mark.parametrize(("counts", "added"), [(LOAD_REPORT_MARKERS, ["removed:shop:web"]), (set(), [])])
 async def test_only_an_envoy_that_counts_responses_gets_the_removed_hosts(counts, added):
     published = []
     session = GatewaySession("gw", published.append, lambda: None)

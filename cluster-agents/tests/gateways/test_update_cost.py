@@ -11,6 +11,7 @@ from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.ids import ServiceKey
 from gtm.model.persistent_map import Map
 from gtm.xds.assignment.receiver import PartialAssignment
+from gtm.xds.gateway.bootstrap_markers import MARKERS
 from gtm.xds.gateway.localize import (
     GatewayTlsKeyPairs,
     LocalEndpoint,
@@ -22,7 +23,7 @@ from gtm.xds.protocol.client_status import stream_client_status
 from gtm.xds.protocol.ordering import XdsStreamState, handle_stream_request, next_response
 from gtm.xds.protocol.subscription import ParsedXdsRequest, Variant
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot, changed_resources
-from gtm.xds.resources.names import INTERNAL_LISTENERS, egress_cluster
+from gtm.xds.resources.names import egress_cluster
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.snapshot import check_snapshot, prepare_translation
 from gtm_agent.gateways.session import GatewaySession
@@ -46,7 +47,7 @@ class UpdatePath:
         self.received = PartialAssignment()
         self.snapshots = SnapshotCache()
         self.session = GatewaySession("gw", partial(self.snapshots.publish, "gw"), lambda: None)
-        self.session.set_extensions(frozenset({INTERNAL_LISTENERS}))
+        self.session.set_extensions(MARKERS)
         self.stream = XdsStreamState(variant=Variant.DELTA)
         self.sent_names: list[str] = []
         for type_url in (CLUSTER, ENDPOINT, LISTENER, ROUTE):

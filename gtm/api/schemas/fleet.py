@@ -160,6 +160,8 @@ class GatewayRow(Struct):
     '' has the total during a drain of the cluster. Only connections of TCP and TLS services are counted."""
     denied_ports: list[int] = []
     """The egress and private TCP ports that keep closing connections from outside the private ranges."""
+    old_bootstrap: bool = False
+    """Whether a replica's Envoy bootstrap is older than the minimum version."""
 
 
 class ServiceRow(Struct):

@@ -141,8 +141,6 @@ class DrillForecast(Struct):
     """What the scenario cannot show, whatever its outcome."""
     clients: DrillClientPlan = DrillClientPlan()
     """The clients that repeat the scenario's `http` probes."""
-    needs_upgrade: bool = False
-    """Whether a running process is too old to read the scenario. `refusals` then names it."""
 
 
 class FindingSubject(Struct):

@@ -35,7 +35,6 @@ from gtm.model.syntax.humanize import join_names
 from gtm.model.world import World
 from gtm.recovery.plans.readiness.evidence import Observer
 from gtm.recovery.plans.readiness.sites import without_outages_of
-from gtm.routing.calls import gateways_to_restart
 from gtm.routing.compute import ReplanResult, replan
 from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.routing.simulation.loss_verdict import (
@@ -186,18 +185,6 @@ def gateways(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
                 f"{name} has one gateway, {gateway_name}: the cluster is out of rotation while it restarts"
             )
             yield problem, "add a second gateway to its agent.yaml"
-        for gateway, status in sorted(fleet.world.gateways.get(name, {}).items()):
-            if status.old_bootstrap:
-                problem = (
-                    f"{name}: gateway {gateway} has an old bootstrap, so its requests wait on a frozen peer"
-                )
-                yield problem, "restart it with the output of `gtm xds bootstrap`"
-    for name, old_gateways in sorted(gateways_to_restart(fleet.world).items()):
-        problem = (
-            f"{name}: a change that makes calls fail with 403 or 404 opens no incident and is not undone, "
-            f"because these gateways have an old bootstrap: {join_names(old_gateways)}"
-        )
-        yield problem, "restart each with the output of `gtm xds bootstrap`"
 
 
 def links(fleet: DoctorInput) -> Iterator[ProblemAndFix]:

@@ -12,7 +12,7 @@ import msgspec
 from gtm.control.drills.agent_orders import AllowedFaultsByCluster, disallowed_faults
 from gtm.control.drills.scope import drill_scope, with_related_failback
 from gtm.control.views.fleet import ApiJsonObject
-from gtm.control.writes.version_gate import check_drill_fields
+from gtm.control.writes.running_processes import unreadable_fields
 from gtm.drill import safety_checks
 from gtm.drill.clients.probed_services import describe_unrequested_hosts, probed_services
 from gtm.drill.evidence.measurability import check_expectations
@@ -24,6 +24,7 @@ from gtm.model.document.drill_plan import RANDOM
 from gtm.model.errors import ConfigError
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
+from gtm.policy.running_versions import process_versions
 
 
 class DrillAssessment(msgspec.Struct, frozen=True, kw_only=True):
@@ -40,8 +41,6 @@ class DrillAssessment(msgspec.Struct, frozen=True, kw_only=True):
     """The services and clusters that the drill involves. None if it involves the whole fleet."""
     not_tested: tuple[str, ...] = ()
     """What the scenario cannot show, whatever its outcome."""
-    needs_upgrade: bool = False
-    """Whether a running process is too old to read the scenario."""
 
 
 def assess_drill(
@@ -66,9 +65,9 @@ def assess_drill(
         forecast = forecast_from(baseline, candidate, is_lab=is_lab)
         disallowed = disallowed_faults(world, candidate, allowed_faults, is_lab=is_lab)
         scope = drill_scope(plan, candidate, forecast)
-        version_errors = check_drill_fields(world, candidate)
+        scenario = candidate.model_dump(mode="json", by_alias=True, exclude_none=True)
         assessment = DrillAssessment(
-            scenario=candidate.model_dump(mode="json", by_alias=True, exclude_none=True),
+            scenario=scenario,
             clusters=candidate.clusters,
             forecast=forecast,
             refusals=(
@@ -78,13 +77,12 @@ def assess_drill(
                 *etcd_errors,
                 *safety_checks.check_failback_done(with_related_failback(world, forecast, scope)),
                 *disallowed,
-                *version_errors,
+                *unreadable_fields(process_versions(world), "DrillPlan", {"spec": scenario}),
                 *safety_checks.check_switchover(world, candidate),
                 *safety_checks.check_drill(world, candidate, forecast, scope),
                 *check_expectations(plan, candidate, forecast, is_lab=is_lab),
             ),
             scope=scope,
-            needs_upgrade=bool(version_errors),
             not_tested=(
                 *describe_unrequested_hosts(plan, candidate),
                 *scenario_limits(candidate, probed_services(plan, candidate), specs),

@@ -4,20 +4,21 @@
 A change of resources never moves the active cluster. It records the cluster that already serves, or fails.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 
 from gtm.control.writes.leader_mode import mode_change_findings, unsupported_checks
-from gtm.control.writes.version_gate import processes_without
 from gtm.health.target_checks import service_checks
 from gtm.model.document import Document, GlobalService
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.multicluster_service import Export
 from gtm.model.persistent_map import Map
 from gtm.model.plan import RoutingPlan, ServicePlan
-from gtm.model.single_active import FEATURE, LEADER_FEATURE, NO_CHECK, ActiveRecord
+from gtm.model.release import MINIMUM_VERSION
+from gtm.model.single_active import NO_CHECK, ActiveRecord
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on
+from gtm.policy.running_versions import describe_too_old, too_old_gateways, too_old_processes
 from gtm.routing.compute import compute_plan
 from gtm.routing.shares.failover_groups import with_group_members
 from gtm.routing.single_active.commands import move_command, plans_by_database, run_command
@@ -74,13 +75,11 @@ def plan_active_records(
     """Plan the records for writing `documents` and deleting `keys_to_delete`."""
     written = {document.service: document for document in documents if isinstance(document, GlobalService)}
     before = world.global_services()
-    errors = [error for key in written for error in _unreadable_check(world, before.get(key), written[key])]
     if not world.active and not any(map(_is_single_active, [*written.values(), *map(before.get, written)])):
-        return ActiveRecordChanges(errors=errors)
+        return ActiveRecordChanges()
     deleted = {ServiceKey(key.namespace, key.name) for key in keys_to_delete if key.kind == "GlobalService"}
     after = {key: service for key, service in (before | written).items() if key not in deleted}
     planner = _RecordPlanner(world, before, after, change_id, is_restore)
-    planner.changes.errors += errors
     for group in single_active_groups(after):
         if not written.keys().isdisjoint(group):
             planner.plan_group(group)
@@ -163,24 +162,11 @@ class _RecordPlanner:
             self.changes.findings += _unused_check(self.world, previous, service)
 
     def _check_support(self, service: GlobalService) -> None:
-        follows_leader = _follows_leader(service)
-        alternative = (
-            ", or use singleActive: healthCheck"
-            if follows_leader and not processes_without(self.world, FEATURE)
-            else ""
-        )
-        if old := processes_without(self.world, LEADER_FEATURE if follows_leader else FEATURE):
-            message = f"these processes are too old to enforce it: {', '.join(old)}"
-            self.changes.errors.append(
-                finding_on(Severity.ERROR, service, _PATH, message, f"upgrade them first{alternative}")
-            )
-        # The callers' gateways follow a leader too.
-        clusters = self.world.gateways if follows_leader else self.world.services.get(service.service, ())
-        if old := _old_gateways(self.world, clusters):
-            message = f"the bootstrap of these gateways is too old to enforce it: {', '.join(old)}"
-            hint = "restart them with a new bootstrap"
+        if old := describe_too_old(too_old_processes(self.world), too_old_gateways(self.world)):
+            message = f"these are older than {MINIMUM_VERSION}, and may not enforce it: {', '.join(old)}"
+            hint = "first upgrade each process, and restart each gateway with a new bootstrap"
             self.changes.errors.append(finding_on(Severity.ERROR, service, _PATH, message, hint))
-        if follows_leader and not self.is_restore:
+        if _follows_leader(service) and not self.is_restore:
             self.changes.errors += unsupported_checks(self.world, service)
 
     def check_removals(self, documents: Sequence[Document], keys_to_delete: Collection[DocumentKey]) -> None:
@@ -305,18 +291,6 @@ def _unused_check(world: World, previous: GlobalService | None, service: GlobalS
     yield finding_on(severity, service, "spec.healthCheck", message, hint)
 
 
-def _unreadable_check(
-    world: World, previous: GlobalService | None, service: GlobalService
-) -> Iterator[Finding]:
-    """TCP payloads came with `singleActive: leader`. An older process cannot read a service that has them."""
-    check = service.spec.health_check
-    if check is None or check.protocol != "TCP" or (previous and previous.spec.health_check == check):
-        return
-    if (check.send_bytes or check.expect_bytes) and (old := processes_without(world, LEADER_FEATURE)):
-        message = f"these processes are too old for send and expect: {', '.join(old)}"
-        yield finding_on(Severity.ERROR, service, "spec.healthCheck", message, "upgrade them first")
-
-
 def _is_single_active(service: GlobalService | None) -> bool:
     return service is not None and service.spec.routing.single_active is not None
 
@@ -331,12 +305,3 @@ def _may_serve(world: World, service: GlobalService, cluster: str) -> bool:
         return False
     has_targets = any(target.cluster == cluster for target in service.spec.targets or ())
     return has_targets or cluster in world.services.get(service.service, ())
-
-
-def _old_gateways(world: World, clusters: Iterable[str]) -> list[str]:
-    return sorted(
-        f"{cluster}/{name}"
-        for cluster in clusters
-        for name, status in world.gateways.get(cluster, Map()).items()
-        if status.old_bootstrap
-    )

@@ -12,8 +12,8 @@ from gtm.control.writes.check_secrets import check_secret_owners
 from gtm.control.writes.file_ownership import keys_left_out
 from gtm.control.writes.findings import findings_of, gateway_use_of
 from gtm.control.writes.restrictions import check_restrictions
+from gtm.control.writes.running_processes import check_running_processes
 from gtm.control.writes.transactions import check_not_emptying, is_missing_from_store
-from gtm.control.writes.version_gate import check_running_processes
 from gtm.dns.zones.size_limits import check_zone_sizes
 from gtm.model.document import DnsPublication, Document, GlobalService, Witness
 from gtm.model.errors import ConfigError

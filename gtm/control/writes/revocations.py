@@ -10,7 +10,6 @@ from cryptography.hazmat.primitives.hashes import SHA256
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes.transactions import Actor, commit
-from gtm.control.writes.version_gate import processes_without
 from gtm.federation.bundle import parse_bundle
 from gtm.federation.record import parse_stored_bundle
 from gtm.federation.refresh_schedule import must_seed
@@ -18,8 +17,7 @@ from gtm.identity.svid import load_certificate
 from gtm.model.document import Cluster, Federation
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.ids import DocumentKey
-from gtm.model.revocations import FEATURE, FLEET, RevocationPlan, Revocations, current_record, is_withdrawn
-from gtm.model.syntax.humanize import join_names
+from gtm.model.revocations import FLEET, RevocationPlan, Revocations, current_record, is_withdrawn
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.store import codec, keys
@@ -28,15 +26,6 @@ from gtm.store.protocol import Compare, Put
 
 def plan_revocation(world: World, subject: DocumentKey) -> RevocationPlan:
     """Raises ConfigError if the revocation could not take effect, and NotFound for an unknown partner."""
-    old = [
-        name
-        for name in processes_without(world, FEATURE)
-        if "manager" in (world.heartbeats[name].roles or ())
-    ]
-    if old:
-        raise ConfigError(
-            [f"these managers are too old to revoke access: {join_names(old)}; upgrade them first"]
-        )
     silent = sorted(set(world.gateways).intersection(world.clusters()) - set(world.heartbeats))
     warnings = [f"the agent of {name} is silent, so its gateways close nothing yet" for name in silent]
     document = world.documents.get(subject)

@@ -21,8 +21,8 @@ from gtm.control.writes.bulk import PreCommitConflictCheck, audited_names, write
 from gtm.control.writes.change_records import content_digest, describe_reach
 from gtm.control.writes.check_secrets import check_secret_owners
 from gtm.control.writes.encoding import encode_change
+from gtm.control.writes.running_processes import check_running_processes
 from gtm.control.writes.undone_versions import check_undone_versions
-from gtm.control.writes.version_gate import check_running_processes
 from gtm.model.document import Cluster, Document, GlobalService
 from gtm.model.errors import ConfigError, GuardRefused, RecordError, StaleWrite
 from gtm.model.ids import DocumentKey

@@ -7,12 +7,10 @@ from collections.abc import Sequence
 from gtm.control.manager_protocol import Manager, resource_file_of
 from gtm.control.writes.affected_services import affected_services
 from gtm.control.writes.encoding import encode_change
-from gtm.control.writes.version_gate import processes_without
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.document import Cluster, Document, Federation, GlobalService
 from gtm.model.errors import GuardRefused
 from gtm.model.ids import DocumentKey
-from gtm.model.recent_changes import FEATURE
 from gtm.model.world import World
 
 _UNWATCHED_KINDS = (Cluster.__name__, Federation.__name__)
@@ -48,8 +46,6 @@ def _reasons_against(
     reasons = [f"{key} is a {key.kind}" for key in changed_keys if key.kind in _UNWATCHED_KINDS]
     if not reasons and (services := _single_active_services(world, documents, keys_to_delete)):
         reasons.append(f"it affects the single-active service {abbreviate_names(services)}")
-    if old := [name for name in processes_without(world, FEATURE) if _may_be_manager(world, name)]:
-        reasons.append(f"these managers are too old: {', '.join(old)}")
     if changed_keys and encode_change(world, documents, keys_to_delete)[2] == "":
         reasons.append("the previous values are too large for the audit log")
     return reasons
@@ -67,9 +63,3 @@ def _single_active_services(
     if not single_active:
         return []
     return sorted(filter(affected_services(world, documents, keys_to_delete).includes, single_active))
-
-
-def _may_be_manager(world: World, process_name: str) -> bool:
-    """Early releases list no roles. An agent has the name of its cluster."""
-    roles = world.heartbeats[process_name].roles
-    return "manager" in roles if roles else process_name not in world.clusters()

@@ -28,7 +28,6 @@ def health_probe(
     *,
     has_secrets: bool = False,
     ca: str | None = None,
-    is_fleet_old: bool = False,
 ) -> ProbePart | str:
     """Return a probe of the service's health check path, or the reason why there can be none.
 
@@ -48,7 +47,7 @@ def health_probe(
         return "its health check uses a different port or Host header at each site"
     ((port, host_header),) = requests
     host = _probed_host(plan, name, _without_port(host_header))
-    extras = {} if is_fleet_old else _check_fields(check, has_secrets=has_secrets, ca=ca)
+    extras = _check_fields(check, has_secrets=has_secrets, ca=ca)
     if obstacle := _header_obstacle(check, has_secrets="secretHeaders" in extras) or _tls_obstacle(
         check, host, host_header, trusted_cas, has_ca="tls" in extras
     ):

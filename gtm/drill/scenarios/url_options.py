@@ -32,8 +32,6 @@ class UrlOptions:
     accepts_unprobed: bool = False
     has_check_secrets: bool = False
     """Whether the runner has the health checks' secret files."""
-    is_fleet_old: bool = False
-    """Whether probes must do without the fields that release 0.6.0 rejects."""
     aliases: Mapping[str, Sequence[str]] = field(default_factory=dict)
     """The CNAME chain of each URL's host that is no service's."""
     command: str = ""

@@ -92,7 +92,6 @@ def drill_without(
                 trusted_cas,
                 has_secrets=options.has_check_secrets,
                 ca=options.ca,
-                is_fleet_old=options.is_fleet_old,
             )
         if not isinstance(probe, str):
             probes.append(probe)

@@ -39,7 +39,6 @@ from gtm.xds.snapshot import (
     prepare_translation,
 )
 from gtm.xds.translator.drained_clusters import fully_drained_clusters
-from gtm.xds.translator.gateway_summary import has_old_manager
 
 _log = structlog.get_logger()
 SLICE_S = 0.002
@@ -405,7 +404,6 @@ def _same_for_agents(before: Cycle, after: Cycle) -> bool:
         before.plan_digest == after.plan_digest
         and fully_drained_clusters(old, before.plan.plan_time)
         == fully_drained_clusters(new, after.plan.plan_time)
-        and has_old_manager(old) == has_old_manager(new)
         and all(
             getattr(old, field_name) is getattr(new, field_name)
             for field_name in (

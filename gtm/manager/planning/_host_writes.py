@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from heapq import nsmallest
 
 from gtm.model.changes import changed_keys
-from gtm.model.hosts.ownership import FEATURE, RELEASE_AFTER_S, is_observed, next_owner, reporting_clusters
+from gtm.model.hosts.ownership import RELEASE_AFTER_S, is_observed, next_owner, reporting_clusters
 from gtm.model.ids import DnsName, PlanTime
 from gtm.model.ledger import HostOwner, LedgerWrite
 from gtm.model.world import World
@@ -23,22 +23,14 @@ class HostWrites:
     """The proposed writes, and the hosts that must be evaluated again although no claim on them changes."""
 
     index: HostClaimIndex | None = None
-    may_record: bool = False
     outdated: frozenset[DnsName] = frozenset()
     waiting: dict[DnsName, PlanTime] = field(default_factory=dict)
     """The time of each release, or infinity if the host waits for a silent agent."""
     writes: tuple[LedgerWrite, ...] = ()
 
     def is_due(self, world: World) -> bool:
-        """Return whether a later time or new heartbeats alone lead to another write."""
-        is_time = min(self.waiting.values(), default=math.inf) <= world.clock
-        return is_time or self.may_record != _is_supported(world)
-
-
-def _is_supported(world: World) -> bool:
-    """Return whether all running managers and DNS nodes follow the records. Agents need not."""
-    lacking = {name for name, beat in world.heartbeats.items() if FEATURE not in (beat.features or ())}
-    return len(lacking) < len(world.heartbeats) and (not lacking or lacking.isdisjoint(world.planners()))
+        """Return whether a later time alone leads to another write."""
+        return min(self.waiting.values(), default=math.inf) <= world.clock
 
 
 def propose_host_writes(
@@ -46,7 +38,6 @@ def propose_host_writes(
 ) -> HostWrites:
     """Return the next writes."""
     world = index.world
-    may_record = _is_supported(world)
     outdated, waiting = set(previous.outdated), dict(previous.waiting)
     records: dict[str, HostOwner | None] = {}
 
@@ -54,8 +45,6 @@ def propose_host_writes(
         recorded = world.host_owners.get(host)
         outdated.discard(host)
         waiting.pop(host, None)
-        if recorded is None and not may_record:
-            return
         claims = index.valid_claims(host)
         # Plans cannot depend on this setting, so a service that it keeps out of DNS must not become an owner.
         if recorded is None and any(
@@ -73,24 +62,21 @@ def propose_host_writes(
         elif record is not None and set(record.clusters) - reporting_clusters(record.namespace, claims):
             waiting[host] = math.inf
 
-    for host in _hosts_to_evaluate(index, previous, may_record=may_record):
+    for host in _hosts_to_evaluate(index, previous):
         evaluate(host)
     while unevaluated := [host for host in _next_batch(world, outdated) if host not in records]:
         for host in unevaluated:
             evaluate(host)
     writes = tuple(_write(world, host, records[host]) for host in _next_batch(world, outdated))
-    return HostWrites(
-        index=index, may_record=may_record, outdated=frozenset(outdated), waiting=waiting, writes=writes
-    )
+    return HostWrites(index=index, outdated=frozenset(outdated), waiting=waiting, writes=writes)
 
 
-def _hosts_to_evaluate(index: HostClaimIndex, previous: HostWrites, *, may_record: bool) -> set[str]:
+def _hosts_to_evaluate(index: HostClaimIndex, previous: HostWrites) -> set[str]:
     world, before = index.world, previous.index
     if (
         before is None
         or before.zones is not index.zones
         or before.world.position.epoch != world.position.epoch
-        or previous.may_record != may_record
     ):
         return {*index.by_host, *world.host_owners}
     hosts = changed_keys(index.by_host, before.by_host)

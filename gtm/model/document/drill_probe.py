@@ -9,9 +9,6 @@ from gtm.model.document.health_check import MANAGED_HEADERS, HeaderName, HeaderV
 from gtm.model.document_base import Part, raise_validation_errors
 from gtm.model.syntax.quantity import Duration
 
-FEATURE = "probe-checks"
-"""A process with this feature reads `secretHeaders`, `tls`, `expectBody` and `requestsPerSecond`."""
-
 
 class ProbeSecretHeader(Part):
     """A request header whose value is in a file, so that no scenario or report holds it."""

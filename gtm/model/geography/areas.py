@@ -14,8 +14,6 @@ from gtm.model.geography.countries import COUNTRIES_BY_AREA
 
 UNLOCATED = "unlocated"
 """The locality of clients that match no listed locality and have no known position."""
-FEATURE = "client-areas"
-"""The heartbeat feature of a process that reads the resource fields that came with the areas."""
 
 CELLS_PER_DEGREE = 4
 _MAX_LISTED_AREAS = 5

@@ -14,7 +14,6 @@ from msgspec.structs import astuple, replace
 
 from gtm.model.changes import changed_keys
 from gtm.model.document import Document
-from gtm.model.hosts._comparable_health import count_alike
 from gtm.model.hosts._empty_backends import backends_of, ignore_empty_backends, prefer_pods, region_of
 from gtm.model.hosts.zones import ZoneIndex
 from gtm.model.ids import ClusterName, DocumentKey, ServiceKey
@@ -149,8 +148,6 @@ def _with_hosts(report: ServiceReport, hosts: set[str]) -> ServiceReport:
     )
     if not groups or report.export:
         return replace(report, exposure=exposure)
-    if exposure.legacy_counts is None:
-        exposure = replace(exposure, legacy_counts=report.service_wide_counts)
     return replace(
         report,
         exposure=exposure,
@@ -168,7 +165,7 @@ def _combine(world: World, key: ServiceKey, parts: Map[ServiceKey, _ReportsByClu
     for source in sorted(set(parts) - {key}):
         for cluster, report in parts[source].items():
             by_cluster.setdefault(cluster, []).append(report)
-    merged = {cluster: _merge(reports) for cluster, reports in count_alike(by_cluster).items()}
+    merged = {cluster: _merge(reports) for cluster, reports in by_cluster.items()}
     if any(report.hosts for report in merged.values()):
         merged = {cluster: report for cluster, report in merged.items() if not _is_emptied(report)}
     reports = ignore_empty_backends(Map(merged))

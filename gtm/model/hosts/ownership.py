@@ -14,7 +14,6 @@ from gtm.model.report import Exposure, ServiceReport
 from gtm.model.sync_record import SOURCE, recorded_copies
 from gtm.model.world import World
 
-FEATURE = "host-owners"
 RELEASE_AFTER_S = 600.0
 SYNC_SOURCE = SOURCE
 """The annotation of a resource that `gtm sync` wrote."""

@@ -16,14 +16,10 @@ from msgspec import UNSET
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm import __version__
-from gtm.health.target_quorum import INGRESS_CHECKS_FEATURE
-from gtm.model import recent_changes, revocations, single_active
-from gtm.model.document import drill_probe
 from gtm.model.errors import FatalError, StaleWrite
 from gtm.model.expiry import CertificateDates
-from gtm.model.geography import areas
-from gtm.model.hosts import ownership
 from gtm.model.process_alert import as_alert
+from gtm.model.release import HEARTBEAT_FEATURES
 from gtm.model.server_certificate import OverdueServerCertificate, merge_by_certificate
 from gtm.model.vote import DroppedDnsAddresses, LateChecks, NetworkPolicyConflict, WitnessHeartbeat
 from gtm.store import keys
@@ -198,16 +194,7 @@ class HeartbeatLease:
             connected_round=self.connected_round,
             wall_time_s=round(time.time(), 3),
             version=__version__,
-            features=(
-                single_active.FEATURE,
-                single_active.LEADER_FEATURE,
-                areas.FEATURE,
-                INGRESS_CHECKS_FEATURE,
-                ownership.FEATURE,
-                revocations.FEATURE,
-                drill_probe.FEATURE,
-                recent_changes.FEATURE,
-            ),
+            features=HEARTBEAT_FEATURES,
             roles=self.roles or UNSET,
             identity_from_s=since_s,
             identity_until_s=until_s,

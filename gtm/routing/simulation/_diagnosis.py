@@ -140,8 +140,7 @@ class Diagnoser:
         vote, spec = self._survivors.votes_of(witness, key), self._fleet.services[key].spec
         if has_targets:
             return all(_fails(vote, each.key) for each in spec.targets or () if each.cluster == cluster)
-        counts_ingress_votes = self._fleet.health_check_voters.counts_ingress_votes
-        suffix = INGRESS_KEY_SUFFIX if counts_ingress_votes and not spec.health_check else ""
+        suffix = "" if spec.health_check else INGRESS_KEY_SUFFIX
         return all(
             self._survivors.probe_result(witness, cluster, gateway) is False
             or all(_fails(vote, address + suffix) for address in filter(is_address, gateway.addresses))
@@ -193,8 +192,6 @@ class Diagnoser:
         keys = {address + INGRESS_KEY_SUFFIX for gateway in gateways for address in gateway.addresses}
         if self._world.clusters()[cluster].spec.ingress_check == "TCP":
             cause = "its ingressCheck is TCP"
-        elif not self._fleet.health_check_voters.counts_ingress_votes:
-            cause = "a manager or DNS node is too old for HTTP checks"
         elif not (isinstance(exposure, Exposure) and (exposure.ready_http_hosts or exposure.path_only_hosts)):
             cause = "gtm can request no host there, as with an ExternalName backend"
         elif all(keys.isdisjoint(self._survivors.votes_of(name, key).targets) for name in blind):

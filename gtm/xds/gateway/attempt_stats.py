@@ -82,12 +82,7 @@ _TIMED_OUT = (
 
 def can_count_attempts(envoy_extensions: AbstractSet[str]) -> bool:
     """Return whether an Envoy can count attempts and has a bootstrap that reports them."""
-    return {names.SIGNALS, _LOGGER, _CEL} <= envoy_extensions
-
-
-def can_count_responses(envoy_extensions: AbstractSet[str]) -> bool:
-    """A new logger closes a listener's connections, so only an Envoy that has started with it gets it."""
-    return names.RESPONSE_COUNTS in envoy_extensions and can_count_attempts(envoy_extensions)
+    return {*names.LOAD_REPORT_MARKERS, _LOGGER, _CEL} <= envoy_extensions
 
 
 @lru_cache(maxsize=1 << 8)

@@ -2,8 +2,9 @@
 """Adapts a snapshot to the capabilities of one Envoy. Pure.
 
 Envoy rejects a whole listener if it lacks one extension, so access loggers that it lacks are removed. Nothing
-that routes, checks or limits requests depends on them. An Envoy with internal listeners gets peer pools and
-concurrency limiters (gtm.xds.internal_hops). One that reports signals counts its attempts.
+that routes, checks or limits requests depends on them. An Envoy that reports signals counts its attempts.
+
+Only a connected Envoy lists extensions.
 """
 
 from collections.abc import Callable
@@ -17,18 +18,16 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import http_con
 from gtm.xds.gateway._connection_metrics import STATS_LOGGER, with_connection_metrics
 from gtm.xds.gateway.attempt_stats import (
     can_count_attempts,
-    can_count_responses,
     with_attempt_stats,
     with_backend_stats,
     with_connection_denials,
     with_denial_stats,
     with_response_stats,
 )
-from gtm.xds.gateway.connection_limits import PUBLIC_LIMIT, exempt_if_internal
-from gtm.xds.internal_hops import InternalHopInserter
+from gtm.xds.gateway.connection_limits import exempt_if_internal
 from gtm.xds.resource import EXTENSION_CONFIG, LISTENER, Resource, XdsSnapshot, make_resource
-from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS, is_session_config, keep_tcp_sessions
-from gtm.xds.resources.names import BACKEND_TRAFFIC, INTERNAL_LISTENERS, WASM_CAN_CRASH
+from gtm.xds.resources.listener.tcp_sessions import is_session_config, keep_tcp_sessions
+from gtm.xds.resources.names import WASM_CAN_CRASH
 from gtm.xds.resources.proto import pack
 from gtm.xds.resources.telemetry.istio_metrics import namespace_logger
 
@@ -36,40 +35,25 @@ _LOGGERS = "envoy.access_loggers."
 
 
 def exempt_internal_listeners(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str]) -> XdsSnapshot:
-    return _map_listeners(snapshot, exempt_if_internal) if PUBLIC_LIMIT in envoy_extensions else snapshot
+    return _map_listeners(snapshot, exempt_if_internal) if envoy_extensions else snapshot
 
 
 def count_attempts(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str]) -> XdsSnapshot:
     if can_count_attempts(envoy_extensions):
-        snapshot = _map_listeners(snapshot, with_attempt_stats)
-        snapshot = _map_listeners(snapshot, with_denial_stats)
-    if can_count_responses(envoy_extensions):
-        snapshot = _map_listeners(snapshot, with_response_stats)
+        for add_stats in (with_attempt_stats, with_denial_stats, with_response_stats, with_backend_stats):
+            snapshot = _map_listeners(snapshot, add_stats)
     return snapshot
-
-
-def count_backend_traffic(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str]) -> XdsSnapshot:
-    # New loggers close a listener's connections, so only an Envoy that has started with them gets them.
-    if BACKEND_TRAFFIC in envoy_extensions and can_count_attempts(envoy_extensions):
-        return _map_listeners(snapshot, with_backend_stats)
-    return snapshot
-
-
-def add_internal_hops(
-    snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str], hop_inserter: InternalHopInserter
-) -> XdsSnapshot:
-    return hop_inserter.apply(snapshot) if INTERNAL_LISTENERS in envoy_extensions else snapshot
 
 
 def keep_sessions(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str]) -> XdsSnapshot:
-    if TCP_SESSIONS in envoy_extensions:
-        snapshot = keep_tcp_sessions(snapshot, envoy_extensions)
-    can_count = {TCP_SESSIONS, STATS_LOGGER, f"{_LOGGERS}extension_filters.cel"} <= envoy_extensions
-    return with_connection_metrics(snapshot, can_count=can_count) if envoy_extensions else snapshot
+    if not envoy_extensions:
+        return snapshot
+    can_count = {STATS_LOGGER, f"{_LOGGERS}extension_filters.cel"} <= envoy_extensions
+    return with_connection_metrics(keep_tcp_sessions(snapshot, envoy_extensions), can_count=can_count)
 
 
 def count_denied_connections(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str]) -> XdsSnapshot:
-    if TCP_SESSIONS not in envoy_extensions or not can_count_attempts(envoy_extensions):
+    if not can_count_attempts(envoy_extensions):
         return snapshot
     configs = {
         name: with_connection_denials(config) if is_session_config(config) else config

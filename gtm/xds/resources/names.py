@@ -106,6 +106,8 @@ BACKEND_TRAFFIC = "gtm.backend_traffic"
 """Listed among a node's extensions by a bootstrap that reports `BACKEND_STAT` to the agent."""
 RESPONSE_COUNTS = "gtm.response_counts"
 """Listed by a bootstrap whose Envoy counts failed responses by virtual host from its start."""
+LOAD_REPORT_MARKERS = frozenset({SIGNALS, BACKEND_TRAFFIC, RESPONSE_COUNTS})
+"""A bootstrap with load reports lists all of these, unless it is older than the minimum version."""
 BACKEND_STAT, EVENT_TAG = "gtm_backends.events", "gtm_event"
 ENDED, OPEN_STREAM, OPEN_CONNECTION = "ended", "open_stream", "open_connection"
 """The values of `EVENT_TAG`. An open stream or connection is counted each time that it is sampled."""

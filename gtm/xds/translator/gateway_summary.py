@@ -25,11 +25,6 @@ class FleetGatewayInventory:
     source_profiles: Map[ClusterName, ClusterProfile]
 
 
-def has_old_manager(world: World) -> bool:
-    """Return whether a running manager lists no features. Its gateways reject forwarded requests."""
-    return any(not beat.features and "manager" in (beat.roles or ()) for beat in world.heartbeats.values())
-
-
 def summarize_gateways(
     world: World, previous_summary: FleetGatewayInventory | None = None
 ) -> FleetGatewayInventory:

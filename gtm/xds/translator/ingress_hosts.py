@@ -25,7 +25,7 @@ def ingress_hosts(
             continue
         forwarders = _single_active_gateways(catalog, parts) if is_exported else ()
         if has_partners or forwarders:
-            forwarding = Forwarding(is_exported, not catalog.inputs.has_old_manager, forwarders)
+            forwarding = Forwarding(is_exported, forwarders)
             hosts = (subset_split_hosts or {}).get(key, parts.hosts)
             yield memo.call(key, with_forwarding, parts.service, hosts, forwarding)
         else:

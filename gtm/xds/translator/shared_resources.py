@@ -35,7 +35,7 @@ from gtm.xds.resources.tls import secrets
 from gtm.xds.resources.tls.trust_bundles import GatewayTrustBundles, read_gateway_trust_bundles
 from gtm.xds.service_policies import translate_services
 from gtm.xds.translator.availability import clusters_without, unserved_message
-from gtm.xds.translator.gateway_summary import FleetGatewayInventory, has_old_manager, summarize_gateways
+from gtm.xds.translator.gateway_summary import FleetGatewayInventory, summarize_gateways
 from gtm.xds.translator.service_parts import (
     ServiceParts,
     build_service_parts,
@@ -106,7 +106,6 @@ class CatalogConfigInputs:
     gateway_count: int
     any_routes_by_host: bool = False
     dns_only_clusters: frozenset[ClusterName] = frozenset()
-    has_old_manager: bool = False
     foreign_hosts: Mapping[str, Mapping[str, str]] | None = None
     revocation_counts: Mapping[str, int] = field(default_factory=dict)
 
@@ -133,7 +132,6 @@ def read_catalog(
         gateway_count=gateways.gateway_count,
         any_routes_by_host=gateways.any_routes_by_host,
         dns_only_clusters=gateways.dns_only_clusters,
-        has_old_manager=has_old_manager(world),
         foreign_hosts=foreign_hosts,
         revocation_counts=revocation_counts(world.federations(), world.revocations),
     )
@@ -289,7 +287,6 @@ def _same_inputs(
         and old.bundle_json_by_domain == current_inputs.bundle_json_by_domain
         and old.any_routes_by_host == current_inputs.any_routes_by_host
         and old.dns_only_clusters == current_inputs.dns_only_clusters
-        and old.has_old_manager == current_inputs.has_old_manager
         and old.foreign_hosts == current_inputs.foreign_hosts
         and old.revocation_counts == current_inputs.revocation_counts
         and old.documents is current_inputs.documents

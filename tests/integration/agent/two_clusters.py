@@ -3,6 +3,7 @@
 
 import asyncio
 import itertools
+import json
 import sys
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -19,6 +20,7 @@ from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.protocol import Put
 from gtm.xds.gateway.bootstrap import SpireAgentSocket, render_bootstrap, render_file_secrets
+from gtm.xds.resources.names import INTERNAL_LISTENERS
 from tests.integration.agent.stage import SmallManager
 from tests.integration.gateways.streams import GrpcBackend, StreamBackend
 from tests.support.envoy import REPORTS_LOAD, Envoy, eventually, write_file
@@ -113,7 +115,7 @@ class Site:
             self._agent.kill()
         await self._agent.wait()
 
-    async def start_envoy(self, node_id: str = "gw") -> Envoy:
+    async def start_envoy(self, node_id: str = "gw", *, without_marker: str = "") -> Envoy:
         admin = f"127.0.0.1:{free_port()}"
         identity, secrets = self._fleet.pki.gateway(self.name).directory, self.directory / node_id / "secrets"
         files = render_file_secrets(
@@ -132,6 +134,12 @@ class Site:
             admin_address=admin,
             send_load_reports=REPORTS_LOAD,
         )
+        if without_marker:
+            document = json.loads(bootstrap)
+            document["node"]["extensions"].remove({"name": without_marker, "category": "gtm"})
+            if without_marker == INTERNAL_LISTENERS:
+                del document["bootstrap_extensions"]
+            bootstrap = json.dumps(document)
         envoy = await Envoy.start(self.directory / node_id, bootstrap, admin, *self._fleet.envoy_arguments)
         self._fleet.stack.push_async_callback(envoy.kill)
         return envoy

@@ -17,7 +17,6 @@ from gtm.model.ids import ServiceKey
 from gtm.model.single_active import ActiveCluster
 from gtm.model.telemetry import ISTIO_COUNTER_LABELS
 from gtm.xds.resources import names
-from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS
 from tests.architecture.tree import ROOT
 from tests.integration.gateways.mesh import apply, running_mesh
 from tests.support.envoy import eventually
@@ -350,13 +349,13 @@ async def test_overrides_apply_and_access_logs_keep_one_line(gateways, tmp_path)
     assert [json.loads(line)["bytes_sent"] for line in log.read_text().splitlines()] == [16]
 
 
-@pytest.mark.parametrize("gateway", ["current", "old bootstrap", "unadapted"])
+@pytest.mark.parametrize("gateway", ["current", "unadapted"])
 async def test_turning_metrics_on_and_off_ends_no_session(gateways, gateway):
     """An unadapted Envoy gets the chains that carry the settings, as it does from an older agent."""
     if gateway == "unadapted":
         gateways.require_stats_logger()
     for site in gateways.sites:
-        site.extensions -= {"old bootstrap": {TCP_SESSIONS}, "unadapted": site.extensions}.get(gateway, set())
+        site.extensions -= site.extensions if gateway == "unadapted" else set()
     lines, eu = [], gateways.eu
     tcp_only = telemetry(
         *({"match": {"metric": name}, "disabled": True} for name in ("REQUEST_COUNT", "REQUEST_DURATION"))

@@ -13,7 +13,6 @@ import pytest_asyncio
 from gtm.identity.ca.authority import Authority
 from gtm.model.ids import ServiceKey
 from gtm.xds.resources.listener._caller_chains import checked_alpn
-from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS
 from gtm.xds.resources.names import CONNECTS_BEFORE_HANDSHAKE, tcp_host
 from tests.integration.gateways.mesh import apply, running_mesh
 from tests.support.envoy import eventually
@@ -335,14 +334,6 @@ async def test_an_admitted_client_fails_over_from_a_cluster_without_endpoints(ga
         gateways.mesh.publish(routes=routes)
 
 
-async def test_an_outdated_bootstrap_enforces_the_destinations_policy_with_rbac(gateways):
-    eu = gateways.mesh.sites["eu"]
-    extensions, eu.extensions = eu.extensions, eu.extensions - {TCP_SESSIONS}
-    try:
-        await gateways.apply(tcp_route("old", "db"), service_policy("db", {"ipBlocks": [FRIEND]}))
-        assert [await gateways.call("old", source) for source in (FRIEND, STRANGER)] == ["db", ""]
-    finally:
-        eu.extensions = extensions
 
 
 async def test_a_strict_port_is_closed_without_a_certificate_wherever_it_routes(gateways, tmp_path):

@@ -10,7 +10,6 @@ from gtm.api.drill_client import ApiDrillControl
 from gtm.drill.probes import NoLabFaultInjector
 from gtm.drill.runner import Runner
 from gtm.drill.scenarios.parser import read_drill_scenario
-from gtm.model.errors import ConfigError
 from gtm.store import codec, keys
 from gtm.store.protocol import Put
 from tests.integration.manager.stage import WEB, running
@@ -48,16 +47,3 @@ async def test_the_drained_cluster_returns_without_a_ramp(stage, route):
         assert (await control.targets())["shop/web from cluster:us"] == before == {"us": 100}
         routes = await control.routes("shop/web")
         assert {target.because.reason for each in routes for target in each.targets} >= {"local"}
-
-
-async def test_an_older_manager_that_rejects_the_field_gets_an_ordinary_restore():
-    bodies = []
-
-    class OlderManager:
-        async def post(self, _path, body):
-            if body.keys() - {"reason"}:
-                raise ConfigError(["body: Object contains unknown field `at_once`"])
-            bodies.append(body)
-
-    await ApiDrillControl(OlderManager(), {}).restore("drill-1", at_once=True)
-    assert len(bodies) == 1

@@ -7,7 +7,6 @@ from functools import partial
 
 import pytest
 import pytest_asyncio
-from msgspec.structs import replace
 
 from gtm.control.writes import audit_log
 from gtm.incidents import undo_machine
@@ -17,7 +16,6 @@ from gtm.store import codec, keys
 from gtm.store.protocol import Delete, Put
 from tests.integration.manager.stage import open_stage, running
 from tests.support.command import Command
-from tests.support.records import heartbeat
 from tests.support.waiting import until, until_answered
 from tests.support.webhooks import Receiver, destination
 from tests.unit.incidents.test_undo_machine import responses
@@ -185,13 +183,6 @@ async def test_the_flag_is_rejected_where_no_undo_would_follow(fleet):
                 await fleet.apply(json.dumps(resource), undo_if_broken=True, force=True, reason="test")
         dry_run = partial(fleet.gtm, "apply", "-f", fleet.file, "--undo-if-broken", "--dry-run")
         assert "--undo-if-broken is accepted" in (await dry_run()).out
-
-        old_manager = codec.encode(replace(heartbeat(), roles=("manager",)))
-        await fleet.stage.store.commit([], [Put(keys.heartbeat("old"), old_manager)])
-        await fleet.stage.settled(fleet.first)
-        ran = await dry_run()
-        assert ran.code == 3
-        assert "managers are too old: old" in ran.out
         assert await fleet.records() == []
 
 

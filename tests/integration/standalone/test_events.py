@@ -5,13 +5,8 @@ import signal
 
 import aiohttp
 import pytest
-from aiohttp import web
-from aiohttp.test_utils import TestServer
 
-from gtm.api.http.responses import error_middleware
-from gtm.standalone.discovery import StandaloneInstance, serve_instance_discovery
 from tests.support.checked_servers import OK, Site
-from tests.support.command import Command
 from tests.support.standalone import Standalone, zone
 from tests.support.waiting import until_answered
 
@@ -69,15 +64,3 @@ async def test_the_timeline_of_gtm_up_survives_kill_9(tmp_path):
     assert (unknown.code, no_unit.code, nothing.code) == (2, 2, 0)
     assert "shop/wbe: there is no such service" in unknown.err
     assert "--since: '5' is not a duration" in no_unit.err
-
-
-async def test_a_manager_without_the_route_is_called_too_old(tmp_path):
-    state_dir = str(tmp_path.resolve())
-    async with TestServer(web.Application(middlewares=[error_middleware])) as older:
-        api = f"127.0.0.1:{older.port}"
-        async with await serve_instance_discovery(
-            StandaloneInstance(file="", state_dir=state_dir, api=api, dns=(), token="unused")
-        ):
-            result = await Command(tmp_path, GTM_STATE_DIR=state_dir)("events")
-    assert result.code == 1
-    assert "this manager is too old to have a timeline" in result.err

@@ -18,7 +18,6 @@ from gtm.model.persistent_map import Map
 from gtm.model.vote import WitnessHeartbeat
 from gtm.monitor.checks.checker import HttpResult
 from gtm.monitor.checks.resolver import RESOLVE_EVERY_S, HostResolution
-from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
 from gtm.monitor.witness.ingress_requests import TIMEOUT_S, outcome_of
 from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.site_reports import REPORT_INTERVAL_S, SentReport, is_site_record
@@ -42,12 +41,6 @@ _FAILED_AT_BALANCER = WitnessProbeResult(
 )
 
 _is_reported = cache(is_site_record)
-
-
-@cache
-def _features():
-    beat = HeartbeatLease("name", None, TIMING.lease_ttl_s, CollectorRegistry())._next_beat()
-    return codec.decode(beat.key, beat.value).features
 
 
 class _Witness:
@@ -115,7 +108,6 @@ class _Witness:
             round=lease.round,
             connected_round=lease.connected_round,
             wall_time_s=EPOCH_S + now_s,
-            features=_features(),
             unreached_load_balancers=lease.unreached_load_balancers or msgspec.UNSET,
             **({"roles": self.roles} if self.roles else {}),
         )

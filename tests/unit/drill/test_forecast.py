@@ -8,6 +8,7 @@ from gtm.drill.manager_api import DrillFleetStatus, unexplained_alerts
 from gtm.drill.safety_checks import check_drill, check_failback_done, check_fresh, unknown_name_errors
 from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.model.document import DrillPlanSpec
+from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
@@ -184,10 +185,13 @@ def test_a_cluster_cut_off_is_lost_and_a_cut_link_moves_calls_over_it(fleet: Scr
 def test_a_drill_causes_alarms_of_what_it_touches_only() -> None:
     def left(fault: str, *, lab: bool = True) -> list[str]:
         alarms = ("eu: its agent is silent", "us: its agent is silent", "etcd can't be reached: wait")
-        return [
-            alarm.split()[0]
-            for alarm in unexplained_alerts(DrillFleetStatus(alarms=alarms), scenario(fault), is_lab=lab)
-        ]
+        subjects = (("agent-silent", ("eu",)), ("agent-silent", ("us",)), ("etcd-unreachable", ()))
+        incidents = tuple(
+            Incident(id=kind, kind=kind, severity=IncidentSeverity.WARNING, summary="", clusters=clusters)
+            for kind, clusters in subjects
+        )
+        status = DrillFleetStatus(alarms=alarms, incidents=incidents)
+        return [alarm.split()[0] for alarm in unexplained_alerts(status, scenario(fault), is_lab=lab)]
 
     assert left("drain, cluster: eu") == ["us:", "etcd"]
     assert left("kill, process: etcd") == ["eu:", "us:"]

@@ -10,6 +10,7 @@ from gtm.drill.report.build import build_drill_report
 from gtm.drill.report.measurements import SampledRequest
 from gtm.drill.report.result import Outcome, Times
 from gtm.model.document.global_service import Routing
+from gtm.model.incident import Incident, IncidentSeverity
 from tests.simulation.scripted import ScriptedFleet
 from tests.unit.drill.report.test_build import DRAIN, course
 from tests.unit.drill.test_forecast import scenario
@@ -36,7 +37,10 @@ def test_the_forecast_predicts_a_trickle_only_for_a_fault_that_shifts(action, fi
 
 
 def test_only_a_backend_fault_explains_an_impaired_cluster_that_the_drill_does_not_name():
-    status = DrillFleetStatus(alarms=("shop/web is impaired in us: 35.0 % of 200 requests failed",))
+    incident = Incident(
+        id="impaired/us", kind="impaired", severity=IncidentSeverity.WARNING, summary="", clusters=("us",)
+    )
+    status = DrillFleetStatus(alarms=("shop/web is impaired in us",), incidents=(incident,))
     assert unexplained_alerts(status, scenario("backend, path: /a, errorRate: 100%"), is_lab=True) == []
     assert unexplained_alerts(status, scenario("drain, cluster: eu"), is_lab=True) == list(status.alarms)
 

@@ -4,12 +4,11 @@
 import pytest
 
 from gtm.control.drills.admission import assess_drill
-from gtm.control.writes.version_gate import check_drill_fields
 from gtm.drill.clients.network import open_client_network
 from gtm.drill.clients.plan import DrillClientPlan, DrillProbePlan, DrillSite
 from gtm.drill.clients.secret_rules import manager_rejection
 from gtm.drill.http_traffic import HttpProbeTraffic
-from gtm.model.document import drill_probe
+from gtm.model.document.added_fields import ADDED_IN
 from gtm.model.document.drill_plan import CallPart, HttpProvider, ProbePart
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.vote import WitnessHeartbeat
@@ -79,27 +78,14 @@ def test_a_rollback_cannot_send_a_secret():
         CallPart(name="notify", provider=provider())
 
 
-def test_the_new_fields_wait_for_older_processes():
-    beats = {
-        name: WitnessHeartbeat(
-            instance=name,
-            sequence=1,
-            round=1,
-            connected_round=1,
-            wall_time_s=1,
-            version="",
-            features=features,
-        )
-        for name, features in (("old", ()), ("new", (drill_probe.FEATURE,)))
-    }
+def test_a_scenario_waits_for_the_processes_that_cannot_read_it(monkeypatch):
+    monkeypatch.setitem(ADDED_IN, "DrillPlan.spec.requestsPerSecond", "0.9.0")
+    versions = {"old": "0.8.0", "new": "0.9.0.dev0"}
+    beats = {name: WitnessHeartbeat(instance=name, sequence=1, version=versions[name]) for name in versions}
     world, spec = World().evolve(heartbeats=beats), drain_scenario("http://api.shop.test/")
-    assert check_drill_fields(world, spec) == []
-    assert check_drill_fields(world, spec.model_copy(update={"requests_per_second": 2})) == [
-        "these processes are too old for requestsPerSecond: old"
-    ]
-    for rate, needs_upgrade in ((None, False), (2, True)):
+    for rate in (None, 2):
         scenario = spec.model_copy(update={"requests_per_second": rate})
         assessment = assess_drill(
             world, compute_plan(world)[0], scenario, {}, etcd_connected=True, is_lab=False
         )
-        assert assessment.needs_upgrade is needs_upgrade
+        assert any(text.endswith("cannot read it: old") for text in assessment.refusals) == bool(rate)

@@ -159,7 +159,6 @@ RECORDED = {"failed": [f"{A} (ingress) {A}"]}
             False,
             True,
         ),
-        "an older planner is running": (FAILING, {"counts_ingress_votes": False}, False, True),
         "only silent witnesses have checked it": ([], {"silent": FAILING}, False, True),
         "a recorded failure outlasts its witnesses": ([], {"silent": FAILING, **RECORDED}, True, False),
         "a recorded failure ends with the check": ([TargetVotes()] * 2, RECORDED, False, True),

@@ -3,9 +3,9 @@
 
 import pytest
 
-from gtm.health.target_quorum import INGRESS_CHECKS_FEATURE, FleetTargetVoters, ServiceVotes, target_voters
+from gtm.health.target_quorum import FleetTargetVoters, ServiceVotes, target_voters
 from gtm.model.document import GlobalServiceSpec
-from gtm.model.vote import AddressVote, TargetVotes, WitnessHeartbeat
+from gtm.model.vote import AddressVote, TargetVotes
 from tests.support.tables import rows
 from tests.support.targets import fleet, silenced
 
@@ -127,17 +127,3 @@ def test_votes_do_not_count_without_a_health_check():
 )
 def test_a_witness_without_a_heartbeat(sites, voting):
     assert target_voters(silenced(fleet(sites=sites), "a")).voting_witnesses == voting
-
-
-@rows(
-    ("process", "counts"),
-    {
-        "a current manager": ({"roles": ("manager",), "features": (INGRESS_CHECKS_FEATURE,)}, True),
-        "an older manager": ({"roles": ("manager",)}, False),
-        "an older agent, which computes no plan": ({}, True),
-    },
-)
-def test_votes_on_ingresses_count_only_if_every_planner_knows_them(process, counts):
-    world = fleet()
-    heartbeats = world.heartbeats.set("other", WitnessHeartbeat(instance="one", sequence=1, **process))
-    assert target_voters(world.evolve(heartbeats=heartbeats)).counts_ingress_votes is counts

@@ -15,11 +15,6 @@ def status_with(**start_by_cluster):
     return FleetIncidentStatus(plan_time=200, alarms=(), incidents=incidents)
 
 
-def test_a_problem_that_the_older_manager_did_not_report_is_not_new():
-    baseline = incident_baseline(FleetIncidentStatus(plan_time=100, alarms=()))
-    assert new_incident_summaries(status_with(ap=90, eu=110, us=None), baseline) == ["eu", "us"]
-
-
 def test_incidents_of_a_current_manager_are_known_only_by_their_ids():
     baseline = incident_baseline(status_with(ap=90), ["us"])
     assert new_incident_summaries(status_with(ap=90, eu=80, us=210), baseline) == ["eu"]

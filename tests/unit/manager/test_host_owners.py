@@ -140,10 +140,11 @@ def test_a_service_that_is_observed_by_default_owns_nothing() -> None:
     assert list(fleet.world.host_owners) == ["own.example.com"]
 
 
-def test_records_start_from_the_current_winners_once_every_planner_is_upgraded() -> None:
+def test_records_start_from_the_current_winners_in_a_store_that_has_none() -> None:
     listings = [listing("shop/a", "a.example.com", synced=True), listing("rival/a", "a.example.com")]
-    fleet = Fleet(zone(), *listings, is_upgraded=False)
-    fleet.heartbeat("eu")
+    fleet = Fleet(zone())
+    fleet.settle = lambda: None
+    fleet.apply(*listings)
     for service, host in (("shop/a", "a.example.com"), ("rival/a", "a.example.com"), ("shop/web", HOST)):
         fleet.export(service, host)
     fleet.export("rival/old", HOST, WILDCARD)
@@ -153,7 +154,7 @@ def test_records_start_from_the_current_winners_once_every_planner_is_upgraded()
     expected = ["rival", "shop", "rival", "third", "third"]
     assert not fleet.world.host_owners
     assert list(map(fleet.answering, hosts)) == expected
-    fleet.heartbeat("manager")
+    Fleet.settle(fleet)
     assert len(fleet.world.host_owners) == fleet.host_writes == 104
     assert list(map(fleet.answering, hosts)) == expected
 

@@ -190,32 +190,6 @@ def test_upgrading_the_standby_first_does_not_move_a_host_with_an_empty_backend(
     assert EU in before
 
 
-@both_modes
-@pytest.mark.parametrize(
-    ("backends_by_host", "pods", "older_counts"),
-    [
-        ({SHOP: ["action:ssl-redirect", "web"]}, (), (0, 1)),
-        ({SHOP: ["action:redirect"]}, (), (0, 1)),
-        ({SHOP: ["web"], ADMIN: ["action:login"]}, (), (0, 1)),
-        ({SHOP: ["web"], ADMIN: ["missing"]}, (), (0, 1)),
-        ({SHOP: ["web"]}, ("unready",) * 4, (2, 6)),
-        ({SHOP: ["web"]}, ("terminating",) * 4, (2, 6)),
-    ],
-    ids=["action", "only-action", "other-hosts-action", "other-hosts-empty", "starting", "terminating"],
-)
-def test_the_shares_stay_until_all_agents_are_upgraded(fleet, rules, backends_by_host, pods, older_counts):
-    fleet.ingress("web", backends_by_host)
-    for cluster in fleet.clusters:
-        cluster.reports()  # Only pods that appear after the first report are new.
-        cluster.pods("web", "ready", "ready", *pods)
-    old_eu, old_us = (reports_of_older_agent(cluster, *older_counts) for cluster in fleet.clusters)
-    eu, us = fleet.eu.reports(), fleet.us.reports()
-    before = shares(rules, eu=old_eu, us=old_us)
-    assert shares(rules, eu=old_eu, us=us) == before
-    assert shares(rules, eu=eu, us=old_us) == before
-    assert shares(rules, eu=eu, us=us) == {"eu": 100}
-
-
 @pytest.fixture(params=["ExternalName", "redirect", "ALB action"])
 def podless_primary(fleet, request):
     fleet.us.ingress("web", {SHOP: ["web"]})
@@ -231,12 +205,6 @@ def podless_primary(fleet, request):
     return fleet
 
 
-@both_modes
-def test_an_object_without_pods_takes_no_host_from_an_older_agent(podless_primary, rules):
-    eu, us = podless_primary.eu.reports(), reports_of_older_agent(podless_primary.us, 2, 2)
-    assert shares(rules, eu=eu, us=us) == {"us": 100}
-
-
 def test_an_object_without_pods_serves_only_while_no_cluster_has_a_ready_pod(podless_primary):
     assert podless_primary.answers(SHOP, BY_OBJECT) == {US}
     podless_primary.us.pods("web", "unready", "unready")
@@ -245,20 +213,6 @@ def test_an_object_without_pods_serves_only_while_no_cluster_has_a_ready_pod(pod
 
 def test_an_object_without_pods_is_an_ordinary_cluster_with_a_service_per_host(podless_primary):
     assert podless_primary.answers(SHOP, BY_HOST) == {EU}
-
-
-@both_modes
-@pytest.mark.parametrize("upgraded", ["eu", "us", "eu us"])
-def test_upgrading_does_not_move_a_host_whose_alb_actions_have_their_own_ingress(fleet, rules, upgraded):
-    fleet.ingress("actions", {SHOP: ["action:ssl-redirect"]})
-    older = {}
-    for name, cluster in {"eu": fleet.eu, "us": fleet.us}.items():
-        older[name] = reports_of_older_agent(cluster, 0, 1)
-        cluster.ingress("web", {SHOP: ["web"]})
-        older[name] = reports_of_older_agent(cluster, 2, 2) | older[name]
-    current = {name: getattr(fleet, name).reports() for name in upgraded.split()}
-    assert answers(fleet_world(older, rules), SHOP) == {EU}
-    assert answers(fleet_world(older | current, rules), SHOP) == {EU}
 
 
 @both_modes

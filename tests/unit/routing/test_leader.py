@@ -16,7 +16,7 @@ from gtm.model.errors import ConfigError
 from gtm.model.incident import IncidentSeverity
 from gtm.model.override import Action
 from gtm.model.report import FailingEndpoint, GatewayStatus
-from gtm.model.single_active import FEATURE, LEADER_FEATURE, ActiveRecord, GateReport
+from gtm.model.single_active import ActiveRecord, GateReport
 from gtm.routing.compute import compute_plan
 from gtm.routing.explain import explain_service
 from gtm.routing.inputs.fleet import fleet_inputs_of
@@ -61,7 +61,7 @@ def incidents(world):
 async def fleet():
     fleet = await Fleet(MemoryStore()).join()
     for name in ("eu", "us"):
-        await fleet.put(keys.heartbeat(name), replace(HEARTBEAT, features=(FEATURE, LEADER_FEATURE)))
+        await fleet.put(keys.heartbeat(name), HEARTBEAT)
     await fleet.report(us=0)
     await fleet.apply(service())
     return fleet
@@ -85,7 +85,7 @@ def test_unsupported_settings_are_rejected_with_the_alternative(spec):
         service(**spec)
 
 
-@pytest.mark.parametrize("cause", ["too old to enforce it: us", "bootstrap", "Prometheus"])
+@pytest.mark.parametrize("cause", ["may not enforce it: us", "bootstrap", "Prometheus"])
 async def test_a_change_from_another_mode_needs_support_in_the_whole_fleet(fleet, cause):
     await fleet.apply(service("healthCheck"))
     if cause == "bootstrap":
@@ -94,7 +94,7 @@ async def test_a_change_from_another_mode_needs_support_in_the_whole_fleet(fleet
         report = replace(fleet.world.services[WEB]["us"], unsupported_check="a Prometheus probe")
         await fleet.put(keys.service_report("us", WEB), report)
     else:
-        await fleet.put(keys.heartbeat("us"), HEARTBEAT)
+        await fleet.put(keys.heartbeat("us"), replace(HEARTBEAT, version="0.7.0"))
     with pytest.raises(ConfigError, match=cause):
         await fleet.apply(service())
 
@@ -193,14 +193,6 @@ async def test_a_health_check_that_an_agent_cannot_run_fails_a_safety_check(flee
     assert "gtm.internal/health-check" in str(prepare(fleet.world, [checked]).failed_checks)
     await fleet.put(keys.document(checked.key), checked)
     assert not prepare(fleet.world, [checked]).failed_checks
-
-
-@pytest.mark.parametrize("fields", [{"send": "PING"}, {"sendHex": "00"}, {"expect": {"body": "+OK"}}])
-async def test_send_and_expect_are_rejected_while_a_process_cannot_read_them(fields):
-    fleet = await Fleet(MemoryStore()).join()
-    await fleet.put(keys.heartbeat("us"), HEARTBEAT)
-    with pytest.raises(ConfigError, match="too old for send and expect"):
-        await fleet.apply(service(None, healthCheck={"protocol": "TCP", "port": 6379, **fields}))
 
 
 async def test_a_dead_leader_is_one_incident_and_explain_shows_the_failed_check(fleet):

@@ -20,8 +20,8 @@ from gtm.model.ids import ServiceKey
 from gtm.model.lineage import Lineage
 from gtm.model.multicluster_service import Export
 from gtm.model.persistent_map import Map
-from gtm.model.report import Exposure
-from gtm.model.single_active import FEATURE, ActiveRecord, Switchover, SwitchoverStage
+from gtm.model.report import Exposure, GatewayStatus
+from gtm.model.single_active import ActiveRecord, Switchover, SwitchoverStage
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
@@ -40,7 +40,7 @@ from tests.support.fleet_records import WEB, cluster_document, profile, report
 from tests.support.gateway_world import drain
 
 API = ServiceKey("shop", "api")
-HEARTBEAT = WitnessHeartbeat(instance="one", sequence=1, features=(FEATURE,))
+HEARTBEAT = WitnessHeartbeat(instance="one", sequence=1, version="0.8.0.dev0")
 SWITCHING = ActiveRecord(
     cluster="eu", change_id="2", switchover=Switchover(target="us", stage=SwitchoverStage.CLOSED)
 )
@@ -125,10 +125,19 @@ async def test_two_serving_clusters_reject_even_a_forced_change(fleet):
         await fleet.apply(service("manual"))
 
 
-async def test_an_old_process_rejects_the_setting(fleet):
-    await fleet.put(keys.heartbeat("us"), WitnessHeartbeat(instance="old", sequence=1))
-    with pytest.raises(ConfigError, match="too old to enforce it: us"):
+@pytest.mark.parametrize(
+    ("key", "record"),
+    [
+        (keys.heartbeat("us"), WitnessHeartbeat(instance="old", sequence=1, version="0.7.0")),
+        (keys.gateway_status("us", "gw"), GatewayStatus(connected=False, old_bootstrap=True)),
+        (keys.gateway_status("us", "gw"), GatewayStatus(connected=True, needs_restart_to_count=True)),
+    ],
+)
+async def test_anything_too_old_rejects_the_setting_but_no_other_change(fleet, key, record):
+    await fleet.put(key, record)
+    with pytest.raises(ConfigError, match=r"older than 0\.8\.0, and may not enforce it: .*us"):
         await fleet.apply(service("manual"))
+    await fleet.apply(service(None, "api"))
 
 
 async def test_a_new_service_stays_closed_despite_a_leftover_record(fleet):

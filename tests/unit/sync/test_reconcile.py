@@ -118,7 +118,11 @@ def test_findings_are_sorted_by_document() -> None:
         "info: there is no ClientMap",
         *(f"warning: GlobalService/shop/web: spec: {n}" for n in range(30)),
     ]
-    found = findings_by_document([*told, "error: Cluster/eu: bad: worse"])
+    subjects = [
+        {"severity": "info", "document": name}
+        for name in ("", *["GlobalService/shop/web"] * 30, "Cluster/eu")
+    ]
+    found = findings_by_document([*told, "error: Cluster/eu: bad: worse"], subjects)
     assert found["Cluster/eu"] == ("error: bad: worse",)
     assert found["GlobalService/shop/web"][0] == "warning: spec: 0"
     status = render_status(service(), IN_EFFECT, {"findings": found["GlobalService/shop/web"]}, "now")
@@ -136,9 +140,9 @@ def test_a_condition_keeps_its_time_while_it_holds() -> None:
 def test_shares_and_endpoints_are_reported_by_cluster() -> None:
     state = service_state(
         {
-            "ap": {"share": 0.0, "healthy": 0, "total": 1, "reason": "no share"},
-            "eu": {"share": 0.75, "healthy": 2, "total": 3, "reason": "nearest"},
-            "us": {"share": 0.25, "healthy": 0, "total": 0, "reason": "nearest"},
+            "ap": {"unweighted_share": 0.0, "healthy": 0, "total": 1, "reason": "no share"},
+            "eu": {"unweighted_share": 0.75, "healthy": 2, "total": 3, "reason": "nearest"},
+            "us": {"unweighted_share": 0.25, "healthy": 0, "total": 0, "reason": "nearest"},
         }
     )
     assert (state["shares"], state["healthy"]) == ("eu=75% us=25%", "2/4")

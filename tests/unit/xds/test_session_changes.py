@@ -18,16 +18,15 @@ spec: {host: web, trafficPolicy: {connectionPool: {tcp: {idleTimeout: 8h}}}}
 """
 
 
-def golden_world(case, *, keeps_sessions=True):
-    gateways = Map(gateway=GatewayStatus(connected=True, keeps_sessions=keeps_sessions))
+def golden_world(case):
+    gateways = Map(gateway=GatewayStatus(connected=True))
     return world_of(fleet() | read_input("base")[0] | read_input(case)[0]).evolve(gateways=Map(eu=gateways))
 
 
-@pytest.mark.parametrize("keeps_sessions", [True, False])
-def test_a_new_idle_timeout_warns_only_for_a_gateway_with_an_old_bootstrap(keeps_sessions):
-    world = golden_world("multi-port", keeps_sessions=keeps_sessions)
+def test_a_new_idle_timeout_ends_no_session():
+    world = golden_world("multi-port")
     findings = prepare(world, list(records_of(IDLE_TIMEOUT).values()), []).findings
-    assert any("TCP sessions of shop/web" in finding.message for finding in findings) != keeps_sessions
+    assert not any("TCP sessions of shop/web" in finding.message for finding in findings)
 
 
 @pytest.mark.parametrize(

@@ -89,7 +89,6 @@ class GlobalServiceHosts:
     probe: ProbeSpec | None
     signal_queries: SignalQueries | None = None
     host_routes: tuple[HostRoute, ...] = ()
-    has_alb_action: bool = False
 
 
 class RouteIndex:
@@ -236,7 +235,6 @@ class RouteIndex:
             probe=next((entry.probe for entry in entries if entry.probe), None),
             signal_queries=next((entry.signal_queries for entry in entries if entry.signal_queries), None),
             host_routes=host_routes,
-            has_alb_action=any(entry.parsed_route.has_alb_action for _, entry in exported),
         )
 
     def _behind_alb_actions(self, entry: _RouteIndexEntry) -> Iterator[tuple[str, _RouteIndexEntry]]:

@@ -348,7 +348,6 @@ class KubernetesInventory:
             exposed_hosts=exported_hosts.exposed_hosts,
             backing_services=tuple({str(backend.service): None for backend in exported_hosts.backends}),
             host_routes=exported_hosts.host_routes,
-            has_alb_action=exported_hosts.has_alb_action,
         )
 
     def _backend_endpoints(self, backends: Iterable[BackendServiceRef]) -> tuple[DiscoveredEndpoint, ...]:

@@ -221,10 +221,7 @@ async def _as_served(manager: ApiClient, answer_trace: "QueryTrace", client: IPA
     """Correct the locality and the TTL while DNS uses an earlier GeoIP table than the file, or none."""
     if answer_trace.service is None:
         return answer_trace
-    try:
-        served = await manager.get(f"services/{answer_trace.service}/answer", address=str(client))
-    except ConfigError:  # Older releases lack the route.
-        return answer_trace
+    served = await manager.get(f"services/{answer_trace.service}/answer", address=str(client))
     if not served["is_served"]:
         return answer_trace
     locality, rule = served["source"].removeprefix("clients:"), served["rule"]

@@ -246,8 +246,8 @@ def _has_failed_survivor(response: Row) -> bool:
 
 
 def _test_rows(response: Row) -> list[tuple[str, str]]:
-    """Describe the drill's length, its requests and its limits. A 0.5.0 manager reports only the phases."""
-    phases, clients = response["scenario"]["phases"], response.get("clients", {})
+    """Describe the drill's length, its requests and its limits."""
+    phases, clients = response["scenario"]["phases"], response["clients"]
     rows = [("phases", ", then ".join(f"{phase['share']} for {phase['hold']}" for phase in phases))]
     if probes := clients.get("probes"):
         sources = sorted({f"clients:{each['name']}" for probe in probes for each in probe["localities"]})

@@ -5,9 +5,7 @@ import os
 import shlex
 import sys
 from collections.abc import Sequence
-from contextlib import suppress
-from dataclasses import dataclass, replace
-from functools import partial
+from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
@@ -174,15 +172,7 @@ async def build_scenario(
         aliases=await _aliases(plan, urls),
         command=shlex.join(["gtm", *sys.argv[1:]]) if "drill" in sys.argv else "",
     )
-    build = partial(drill_without, site, plan, specs, services, urls, trusted_cas=_trusted_cas())
-    drill = build(options=options)
-    with suppress(ConfigError):
-        plain = build(options=replace(options, is_fleet_old=True))
-        if plain.spec != drill.spec and await _is_fleet_old(client, drill.as_yaml()):
-            print_stderr(
-                "Until the upgrade ends, probes do not repeat a health check's body match or secrets."
-            )
-            drill = plain
+    drill = drill_without(site, plan, specs, services, urls, trusted_cas=_trusted_cas(), options=options)
     for note in drill.notes:
         print_stderr(f"{note} Use --url to probe a page.")
     for name in [] if services else plan.services_bound_to([site]):
@@ -201,17 +191,6 @@ def require_secrets_dir(scenario: Row, secrets_dir: Path | None) -> None:
     names = [name for each in providers if isinstance(each, HttpProvider) for name in secret_files(each)]
     if names and secrets_dir is None:
         raise ConfigError([f"--secrets-dir: is required, because a probe reads the file {names[0]}"])
-
-
-async def _is_fleet_old(client: ApiClient, scenario_text: str) -> bool:
-    try:
-        forecast = await client.post("drills/forecast", {"text": scenario_text})
-    except ConfigError:  # An old manager does not know the fields.
-        return True
-    if "needs_upgrade" in forecast:
-        return bool(forecast["needs_upgrade"])
-    # A 0.7 manager says so only in words.
-    return any(text.startswith("these processes are too old") for text in forecast["refusals"])
 
 
 async def _aliases(plan: RoutingPlan, urls: Sequence[str]) -> dict[str, list[str]]:

@@ -11,7 +11,6 @@ from rich.text import Text
 
 from gtm.cli.output import make_grid
 from gtm.cli.watch import Row
-from gtm.model.errors import GuardRefused
 
 if TYPE_CHECKING:
     from gtm.drill.clients.survivors import SurvivorResult
@@ -20,15 +19,11 @@ _LABELS = {"passed": ("ok", "green"), "failed": ("failed", "red"), "not-tested":
 
 
 async def probe_survivors(forecast: Row, secrets_dir: Path | None = None) -> list["SurvivorResult"]:
-    """Send the probes of a drill's forecast to its survivors. Raises GuardRefused if a manager is too old."""
+    """Send the probes of a drill's forecast to its survivors."""
     from gtm.drill.clients.plan import DrillClientPlan
     from gtm.drill.clients.survivors import try_survivors
     from gtm.model.document import DrillPlanSpec
 
-    if "clients" not in forecast:
-        raise GuardRefused(
-            "--probe: the manager does not list the sites to try; upgrade it to 0.6.0 or later"
-        )
     spec = DrillPlanSpec.model_validate(forecast["scenario"])
     return await try_survivors(spec, msgspec.convert(forecast["clients"], type=DrillClientPlan), secrets_dir)
 

@@ -35,6 +35,7 @@ from gtm.installer.installation import (
     plan_warnings,
 )
 from gtm.installer.layout import describe_layout, describe_manual_failover, has_two_sites
+from gtm.installer.minimum_version import check_minimum_version
 from gtm.installer.outage.detection import DownClusters, find_down_clusters
 from gtm.installer.plan import describe_plan
 from gtm.installer.releases import merge_values, parse_set_flag
@@ -156,6 +157,7 @@ async def apply(
     if resources_out:
         _check_resources_out_path(resources_out, file)
     installation = await _check_and_show_plan(fleet, options)
+    await check_minimum_version(installation)
     await check_closed_access(installation)
     builds = await _check_and_show_builds(installation) if build else []
     if dry_run:

@@ -12,7 +12,7 @@ from gtm.cli.completion import complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, duration_s, make_grid, show
 from gtm.cli.watch import Row
-from gtm.model.errors import ConfigError, GtmError
+from gtm.model.errors import ConfigError
 
 
 @api_command
@@ -44,14 +44,7 @@ async def events(
     async with access.connect() as client:
         if service:
             query["service"] = str(await resolve_service(client, service, namespace))
-        try:
-            timeline = await client.get("timeline", **query)
-        except ConfigError as error:
-            if not any("there is no such route" in message for message in error.faults):
-                raise
-            raise GtmError(
-                "this manager is too old to have a timeline. Upgrade it, or use `gtm audit`"
-            ) from None
+        timeline = await client.get("timeline", **query)
     show(timeline, output, lambda console: _print_timeline(timeline["events"], since, console))
 
 

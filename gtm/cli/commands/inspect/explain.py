@@ -77,10 +77,8 @@ async def explain(
     show(lines, output, lambda console: print_explanation(lines, console))
 
 
-async def _source_of(client: ApiClient, client_ip: str) -> str:
-    """Look up an address's client locality in the fleet's ClientMap."""
-    from gtm.dns.geo.client_map import locality_of_client
-    from gtm.dns.geo.record_layouts import place_from_api
+async def _check_client_lookup(client: ApiClient, client_ip: str) -> None:
+    """Reject an address that the fleet cannot locate, and warn if its GeoIP lookup fails."""
     from gtm.model.document import ClientMap
 
     with invalid_value("--client"):
@@ -90,26 +88,18 @@ async def _source_of(client: ApiClient, client_ip: str) -> str:
         raise ConfigError(
             [("--client: there is no ClientMap, so all clients are one source; omit the option")]
         )
-    spec = client_maps[0].spec
-    place = None
-    if spec.maxmind:
+    if client_maps[0].spec.maxmind:
         try:
-            location = await client.get("client-location", address=str(address))
+            await client.get("client-location", address=str(address))
         except ApiUnreachable:
             raise
         except GtmError as error:
             typer.echo(f"warning: the GeoIP lookup failed, so the locality may be wrong: {error}", err=True)
-        else:
-            place = place_from_api(location)
-    return f"clients:{locality_of_client(spec, address, place)}"
 
 
 async def _explain_client(client: ApiClient, key: ServiceKey, client_ip: str) -> tuple[str, list[Row]]:
     """Return an address's source, and a line that says why. DNS may lag behind the GeoIP file, and wins."""
-    source = await _source_of(client, client_ip)
-    try:
-        answer = await client.get(f"services/{key.namespace}/{key.name}/answer", address=client_ip)
-    except ConfigError:  # Older releases lack the route.
-        return source, []
+    await _check_client_lookup(client, client_ip)
+    answer = await client.get(f"services/{key.namespace}/{key.name}/answer", address=client_ip)
     text = f"is in {answer['source'].removeprefix('clients:')}: {answer['rule']}"
     return answer["source"], [{"step": "client", "subject": client_ip, "text": text, "source": ""}]

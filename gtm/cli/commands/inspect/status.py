@@ -108,16 +108,13 @@ def _print_status(fleet_status: Row, console: Console) -> None:
 
 
 def _print_incidents(fleet_status: Row, console: Console) -> None:
-    """Print what is wrong, what gtm did and what to do. A manager of release 0.2.0 has only `alarms`."""
+    """Print what is wrong, what gtm did and what to do."""
     if not fleet_status["alarms"]:
         if peers := [node["name"] for node in fleet_status.get("nodes", ()) if node.get("open_incidents")]:
             text = f"No incidents on this node. Run `gtm status` on {', '.join(peers)} for those there."
             console.print(Text(text, style="yellow"))
         else:
             console.print(Text("No incidents", style="green"))
-        return
-    if not fleet_status.get("incidents"):
-        console.print(make_grid(*((Text("!", style="red"), alarm) for alarm in fleet_status["alarms"])))
         return
     for incident in fleet_status["incidents"]:
         style = "bold red" if incident["severity"] == "critical" else "bold yellow"

@@ -3,8 +3,8 @@
 
 import asyncio
 import time
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from typing import Annotated
 
 import typer
@@ -13,7 +13,7 @@ from rich.console import Console
 from gtm.api.client import ApiClient, ApiThrottled, ApiUnreachable
 from gtm.cli.output import ApiAccess, Output, emit, fail, print_stderr, show, show_line
 from gtm.cli.watch import Row
-from gtm.model.errors import ConfigError, StoreUnavailable
+from gtm.model.errors import StoreUnavailable
 from gtm.model.recent_changes import RECOVERY_WINDOW_S, STALE_AFTER_S, WATCH_WINDOW_S, UndoState
 
 UndoOption = Annotated[
@@ -39,27 +39,6 @@ _OUTCOMES = {
 }
 _POLL_S = 1.0
 _WAIT_S = STALE_AFTER_S + RECOVERY_WINDOW_S + 30.0
-
-
-def intent_fields(*, undo_if_broken: bool, intended: bool) -> dict[str, bool]:
-    """Return only the fields that are set. An older manager rejects the request if it has either."""
-    return {
-        name: True for name, is_set in (("undo_if_broken", undo_if_broken), ("intended", intended)) if is_set
-    }
-
-
-@contextmanager
-def explain_old_manager() -> Iterator[None]:
-    """Name the option instead of the field, if an older manager rejects it."""
-    try:
-        yield
-    except ConfigError as error:
-        for field in ("undo_if_broken", "intended"):
-            if f"unknown field `{field}`" in str(error):
-                option = field.replace("_", "-")
-                message = f"--{option}: the manager is too old for this option. Nothing was changed"
-                raise ConfigError([message]) from error
-        raise
 
 
 async def show_change(
@@ -97,8 +76,8 @@ async def _wait(client: ApiClient, request_id: str) -> Row | None:
     change: Row | None = None
     deadline = time.monotonic() + _WAIT_S
     while time.monotonic() < deadline:
-        # A manager may restart, and one that was rolled back to an older release lacks the route.
-        with suppress(ApiUnreachable, ApiThrottled, StoreUnavailable, ConfigError):
+        # A manager may restart.
+        with suppress(ApiUnreachable, ApiThrottled, StoreUnavailable):
             rows = await client.get("changes")
             latest = next((row for row in rows if row["undo_request"] == request_id), change)
             if latest and (change is None or latest["undo_state"] != change["undo_state"]):

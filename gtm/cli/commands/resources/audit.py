@@ -151,10 +151,7 @@ def _print_restored_changes(
     if response.get("undone_by") and not response["changes"]:
         console.print(f"already undone by record {response['undone_by']}; nothing to change")
         return
-    if "changed" in response:
-        changed = set(response["changed"])
-    else:  # Managers up to 0.7 name the resources only in the text.
-        changed = {word.rstrip(":") for change in response["changes"] for word in change.split()}
+    changed = set(response["changed"])
     show_applied_changes(response, preexisting_findings, changed, "restored", console, dry_run=dry_run)
     for warning in response.get("warnings", ()):
         console.print(f"warning: {warning}", style="yellow")

@@ -17,8 +17,6 @@ from gtm.api.client import REQUEST_TIMEOUT_S, ApiClient, ApiUnreachable, Respons
 from gtm.cli.commands.resources._undo_wait import (
     IntendedOption,
     UndoOption,
-    explain_old_manager,
-    intent_fields,
     show_change,
 )
 from gtm.cli.manifests import (
@@ -125,7 +123,7 @@ async def apply(
 
     gtm apply -f - < all.yaml
     """
-    intent = intent_fields(undo_if_broken=undo_if_broken, intended=intended)
+    intent = {"undo_if_broken": undo_if_broken, "intended": intended}
     response = await _send_manifests(
         access, file, namespace, output, dry_run=dry_run, reason=reason, force=force, intent=intent
     )
@@ -157,12 +155,7 @@ async def diff(
 
     gtm diff -f next.yaml --whole-file
     """
-    try:
-        response = await _send_manifests(access, file, namespace, output, dry_run=True, whole_file=whole_file)
-    except ConfigError as error:
-        if "unknown field `whole_file`" not in str(error):
-            raise
-        raise ConfigError(["--whole-file: the server is too old for this option; upgrade it"]) from error
+    response = await _send_manifests(access, file, namespace, output, dry_run=True, whole_file=whole_file)
     if output is Output.TABLE and (count := response.get("only_in_file")):
         Console().print(
             f"The file of `gtm up` has {count} more resource{'s' * (count != 1)}. "
@@ -199,7 +192,7 @@ async def _send_manifests(
         # A short zone file can still generate many records.
         timeout_s = APPLY_TIMEOUT_S if is_large or "$GENERATE" in text.upper() else REQUEST_TIMEOUT_S
         known_findings = await existing_findings(client, output, timeout_s)
-        with explain_lost_response("`gtm diff` with the same files", dry_run=dry_run), explain_old_manager():
+        with explain_lost_response("`gtm diff` with the same files", dry_run=dry_run):
             if is_large:
                 response = await _post_large_apply(client, body, len(keys))
             else:
@@ -225,7 +218,7 @@ def show_applied_changes(
     dry_run: bool,
 ) -> None:
     if dry_run:
-        for line in response.get("diff") or response["changes"]:  # restores and older managers have no `diff`
+        for line in response.get("diff") or response["changes"]:  # a restore has no `diff`
             console.print(line, style=_DIFF_STYLES.get(line[0]))
     else:
         for change in response["changes"]:
@@ -259,14 +252,9 @@ def explain_lost_response(check_command: str, *, dry_run: bool) -> Iterator[None
 
 async def _post_large_apply(client: ApiClient, body: dict[str, object], resource_count: int) -> Row:
     with _progress(resource_count) as advance:
-        try:
-            response: Row = await client.post(
-                "documents", {**body, "progress": True}, within_s=APPLY_TIMEOUT_S, heard=advance
-            )
-        except ConfigError as error:
-            if "unknown field `progress`" not in str(error):
-                raise
-            response = await client.post("documents", body, within_s=APPLY_TIMEOUT_S)  # a 0.1.0 manager
+        response: Row = await client.post(
+            "documents", {**body, "progress": True}, within_s=APPLY_TIMEOUT_S, heard=advance
+        )
     raise_late_error(response)
     return response
 
@@ -487,8 +475,8 @@ async def delete(
     async with access.connect() as client:
         targets = [await _fill_in_namespace(client, target, namespace) for target in targets]
         body = {"documents": targets, "dry_run": dry_run, "reason": reason, "force": force}
-        body |= intent_fields(undo_if_broken=undo_if_broken, intended=intended)
-        with explain_lost_response("`gtm get`", dry_run=dry_run), explain_old_manager():
+        body |= {"undo_if_broken": undo_if_broken, "intended": intended}
+        with explain_lost_response("`gtm get`", dry_run=dry_run):
             response = await client.delete("documents", body)
 
     def print_table(console: Console) -> None:

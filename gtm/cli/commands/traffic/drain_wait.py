@@ -17,7 +17,7 @@ import msgspec
 from gtm.api.client import ApiClient
 from gtm.api.publication_wait import wait_until_published
 from gtm.cli.output import emit, invalid_value, print_stderr
-from gtm.model.errors import ConfigError, GtmError
+from gtm.model.errors import GtmError
 from gtm.model.name_servers import NameServerCheck
 from gtm.model.plan import HostResolutionState, Liveness, ServicePlan
 from gtm.model.syntax.target_address import address_in_target_key, canonical_ip_or_host_name
@@ -200,14 +200,7 @@ class ClusterDrainTracker:
 
     async def _ask_name_servers(self) -> list[NameServerCheck]:
         path = f"overrides/{quote(self.override_id, safe='')}/name-servers"
-        try:
-            return msgspec.convert(
-                await self._client.get(path, _NAME_SERVER_TIMEOUT_S), list[NameServerCheck]
-            )
-        except ConfigError:  # Older releases lack the route. Only `gtm up` speaks plain HTTP.
-            if self._client.scheme == "http":
-                print_stderr("warning: other name servers were not checked; upgrade and restart `gtm up`")
-            return []
+        return msgspec.convert(await self._client.get(path, _NAME_SERVER_TIMEOUT_S), list[NameServerCheck])
 
     async def _wait_for_name_servers(self) -> list[str]:
         """Wait until no other server answers with the drained site. Describe those that stay unknown."""

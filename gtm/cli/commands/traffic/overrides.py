@@ -416,7 +416,7 @@ async def switch(
     body = {"on": on or [], "off": off or [], "reason": reason, "force": force, "dry_run": dry_run, **ramp}
     async with access.connect() as client:
         overrides = await fetch_overrides(client, on or (), must_be_current=not dry_run)
-        if cluster_wide:  # Older managers reject the field, so it is sent only if needed.
+        if cluster_wide:
             body["cluster_wide"] = True
         elif not dry_run:
             confirm_several_scopes(

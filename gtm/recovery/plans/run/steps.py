@@ -4,7 +4,6 @@
 from msgspec.structs import replace
 
 from gtm.model.document import RecoveryPlan
-from gtm.model.geography.areas import FEATURE
 from gtm.model.hook import HookResult, HookState
 from gtm.model.ids import ServiceKey
 from gtm.model.recovery_run import RecoveryRun, RecoveryStep
@@ -41,8 +40,6 @@ def plan_steps(world: World, plan: RecoveryPlan, target: str) -> tuple[RecoveryS
     checks = [
         replace(openings[hooks.service], action="check", hook=hooks.check) for hooks in plan.spec.switchovers
     ]
-    if _has_old_manager(world):
-        return (*checks, *steps)
     primaries = (replace(check, purpose="primary", cluster=source) for check in checks)
     return (*checks, *primaries, *steps, *(replace(check, purpose="verify") for check in checks))
 
@@ -67,14 +64,6 @@ def _group_steps(
                 demotions.append(replace(database, action="demote", cluster=source, hook=hooks.demote))
             promotions.append(replace(database, action="promote", hook=hooks.promote))
     return [replace(opening, action="close", cluster=source), *demotions, *promotions, opening]
-
-
-def _has_old_manager(world: World) -> bool:
-    """Every manager drives every run, and one before 0.6.0 would take each check for the standby's."""
-    return any(
-        "manager" in (heartbeat.roles or ()) and FEATURE not in (heartbeat.features or ())
-        for heartbeat in world.heartbeats.values()
-    )
 
 
 def with_final_result(run: RecoveryRun, result: HookResult | None, now: float) -> RecoveryRun:

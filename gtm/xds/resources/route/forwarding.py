@@ -59,7 +59,6 @@ class Forwarding(NamedTuple):
     """How one cluster forwards the requests for one service."""
 
     is_exported: bool
-    forwards_partners: bool
     single_active_gateways: tuple[str, ...] = ()
     """The SPIFFE IDs of the gateways in front of a single-active service. They forward for every caller."""
 
@@ -131,7 +130,7 @@ def _entry_host(
                     host.metadata.filter_metadata[FORWARDING][route.route.cluster] = metric_labels
                 if forwarding.single_active_gateways:
                     routes.append(route)
-                elif forwarding.forwards_partners:
+                else:
                     routes += [_only_for(route, domain) for domain in partner_domains]
         routes.append(local)
     del host.routes[:]

@@ -141,8 +141,6 @@ Listener:
                   typed_config:
                     upstream_log: (removed)
                     upstream_log_options: (removed)
-    ignore_global_conn_limit: (removed)
-    socket_options: (removed)
   eu|peer: (removed)
   gtm-link-check: (removed)
   gtm-links: (removed)
@@ -177,9 +175,6 @@ Listener:
             typed_config:
               access_log: (removed)
               access_log_options: (removed)
-              idle_timeout: (removed)
-    ignore_global_conn_limit: (removed)
-    socket_options: (removed)
   public:
     filter_chains:
       '[0]':
@@ -192,5 +187,4 @@ Listener:
                   typed_config:
                     upstream_log: (removed)
                     upstream_log_options: (removed)
-    socket_options: (removed)
   us|peer: (removed)

@@ -1,3 +1,3 @@
-# An Envoy that started before gtm had internal listeners gets no pools, statistics or session rewrite.
+# An Envoy whose bootstrap is older than the minimum version gets no pools or statistics.
 kind: LocalGateway
 bootstrap: old

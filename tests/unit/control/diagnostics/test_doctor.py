@@ -198,14 +198,6 @@ def test_pods_without_their_sidecar_are_listed(world):
     assert risk.what.endswith("shop/web-0, shop/web-1")
 
 
-def test_gateways_that_must_restart_to_count_their_errors_are_listed(world):
-    status = GatewayStatus(connected=True, needs_restart_to_count=True)
-    (risk,) = risks(world.evolve(gateways=world.gateways.set("eu", Map({"a": status, "b": status}))))
-    assert risk.what.startswith("eu: a change that makes calls fail with 403 or 404 opens no incident")
-    assert risk.what.endswith("old bootstrap: a, b")
-    assert "gtm xds bootstrap" in risk.remedy
-
-
 @pytest.mark.parametrize(("workers", "count"), [(0, 0), (2, 0), (4, 0), (16, 1)])
 def test_many_workers_are_a_suggestion_and_no_risk(world: World, workers: int, count: int) -> None:
     statuses = Map({"eu-gw": GatewayStatus(connected=True, workers=workers)})

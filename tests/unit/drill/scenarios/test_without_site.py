@@ -151,7 +151,6 @@ def test_a_probe_repeats_the_secret_headers_private_ca_and_body_match_of_the_che
         {"ca": pem},
         "ready",
     )
-    assert probes(build(world, has_check_secrets=True, is_fleet_old=True))[0].provider.type == "gtm"
 
 
 def test_a_service_that_no_url_requests_is_rejected_or_counted_in_the_title():

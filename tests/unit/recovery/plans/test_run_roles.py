@@ -312,13 +312,6 @@ def test_a_run_in_either_direction_opens_every_closed_group(two_closed_groups, t
     assert [sim.world.active[key].cluster for key in (DB, QUEUE)] == [target, target]
 
 
-def test_a_run_has_no_role_checks_while_an_older_manager_may_drive_it(sim):
-    old = replace(sim.world.heartbeats["ap"], roles=("manager",), features=("single-active",))
-    sim.world = sim.world.evolve(heartbeats=sim.world.heartbeats.set("ap", old))
-    run = sim.submit(to="us")
-    assert (run.state, [step.action for step in run.steps].count("check")) == ("succeeded", 1)
-
-
 def test_the_plan_owns_its_drains(sim):
     sim.submit(to="us")
     assert {drain.owner for drain in sim.world.overrides.values()} == {"the recovery plan shop/shop"}

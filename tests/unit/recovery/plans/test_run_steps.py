@@ -4,7 +4,6 @@
 import pytest
 from msgspec.structs import replace
 
-from gtm.model.geography.areas import FEATURE
 from gtm.model.hook import DatabaseRole
 from gtm.recovery.plans.run import machine
 from gtm.recovery.plans.run.transition import Evidence
@@ -179,13 +178,6 @@ def test_a_resume_does_not_check_a_primary_that_it_has_closed():
     runs = sim.world.recovery_runs.set(sim.plan.plan_key, replace(run, steps=tuple(steps)))
     sim.world = sim.world.evolve(recovery_runs=runs)
     assert role_checks(sim.request("resume").run) == ["eu is already closed", ""]
-
-
-def test_a_current_manager_does_not_turn_the_role_checks_off():
-    sim = Simulator(prints_roles=True, steps=[SWITCHOVER])
-    manager = replace(sim.world.heartbeats["ap"], roles=("manager",), features=(FEATURE,))
-    sim.world = sim.world.evolve(heartbeats=sim.world.heartbeats.set("ap", manager))
-    assert role_checks(sim.request(to="us").run) == ["", ""]
 
 
 def finish(*steps, **fields):

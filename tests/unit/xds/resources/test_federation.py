@@ -8,10 +8,9 @@ from gtm.federation.record import StoredBundle, render_stored_bundle
 from gtm.identity.trust_bundle import Bundle
 from gtm.model.document import Federation
 from gtm.model.persistent_map import Map
-from gtm.model.vote import WitnessHeartbeat
 from gtm.policy.analysis.federation import check_federations
 from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, SECRET
-from gtm.xds.snapshot import assemble_assignment, build_snapshot, check_snapshot, prepare_translation
+from gtm.xds.snapshot import build_snapshot, check_snapshot
 from gtm.xds.translator.shared_resources import read_catalog
 from tests.support.gateway_world import Fleet, policy_document, service_document
 from tests.support.pki import CONTROL
@@ -85,17 +84,6 @@ def test_confirming_a_bundle_changes_no_assignment(fleet: Fleet, bundles: dict[s
     later = world.evolve(trust=world.trust.set(THEIRS, render_stored_bundle(again)))
     assert read_catalog(later, before) is before
     assert read_catalog(world.evolve(trust=Map()), before) is not before
-
-
-def test_forwarding_starts_when_the_last_old_manager_stops(fleet: Fleet, bundles: dict[str, Bundle]) -> None:
-    fleet = federated(fleet, bundles, partner())
-    world, old = fleet.world(), WitnessHeartbeat(instance="a", sequence=1, roles=("manager",))
-    mixed = prepare_translation(world.evolve(heartbeats=Map(old=old)), fleet.plan())
-    before = assemble_assignment(mixed, "eu")
-    after = assemble_assignment(prepare_translation(world, fleet.plan(), mixed), "eu", before)
-    assert b"shop/web|egress" not in before.snapshot.of(ROUTE)["ingress"].body
-    assert b"web.shop.forwarded" in before.snapshot.of(ROUTE)["ingress"].body
-    assert b"shop/web|egress" in after.snapshot.of(ROUTE)["ingress"].body
 
 
 def test_an_allowed_namespace_exposes_no_service_entry(fleet: Fleet, bundles: dict[str, Bundle]) -> None:

@@ -32,7 +32,9 @@ def run(tmp_path):
         async def handle(reader, writer):
             length = re.search(rb"Content-Length: (\d+)", await reader.readuntil(b"\r\n\r\n"))[1]
             request = json.loads(await reader.readexactly(int(length)))
-            body = json.dumps({"changes": [change], "findings": [], "refused": [], "written": []})
+            body = json.dumps(
+                {"changes": [change], "findings": [], "refused": [], "written": [], "changed": []}
+            )
             if change or "kind: Namespace" in request.get("text", ""):
                 writer.write(f"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}".encode())
             else:
@@ -96,10 +98,6 @@ async def test_diff_prints_every_field_that_an_older_manager_reports(run):
         ("reworded", [{"severity": "error", "document": ""}], True),
         ("reworded", [{"severity": "info", "document": "Cluster/eu"}], True),
         ("error: Cluster/eu: quoted", [{"severity": "info", "document": "Cluster/us"}], False),
-        # From a 0.7 manager:
-        ("error: Cluster/us: bad", [], True),
-        ("info: Cluster/eu: odd", [], True),
-        ("info: Cluster/us: odd", [], False),
     ],
 )
 def test_an_existing_finding_is_shown_by_its_severity_and_resource(capsys, text, subjects, is_shown):

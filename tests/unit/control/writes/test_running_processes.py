@@ -1,14 +1,14 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The short form of regional routing is accepted, but not while a process of an older release runs."""
+"""A resource is rejected while a running process could not use it."""
 
 import pytest
 
+from gtm import __version__
 from gtm.control.writes.plan_change import prepare_text
-from gtm.model.geography.areas import FEATURE
+from gtm.model.document.added_fields import ADDED_IN
 from gtm.model.persistent_map import Map
+from gtm.model.release import MINIMUM_VERSION
 from gtm.model.vote import WitnessHeartbeat
-from gtm.policy.load import load_documents
-from gtm.store import codec
 from tests.support.fleet_records import profile
 from tests.support.regions import CLOUD_REGIONS, regional_service
 from tests.support.targets import fleet
@@ -44,7 +44,7 @@ def running(*old_processes):
     world = fleet(regional_service(CLOUD_REGIONS))
     heartbeats = {
         name: WitnessHeartbeat(
-            instance="one", sequence=1, features=() if name in old_processes else (FEATURE,)
+            instance="one", sequence=1, version=MINIMUM_VERSION if name in old_processes else __version__
         )
         for name in world.heartbeats
     }
@@ -52,25 +52,23 @@ def running(*old_processes):
 
 
 @pytest.mark.parametrize(
-    "manifest",
+    ("addition", "manifest", "without_it"),
     [
-        AREA_MAP,
-        f"{PLAIN_MAP}  locateSites: true",
-        SITE,
-        f"{SERVICE}  dns: {{multivalue: true}}",
-        BOUND_SERVICE,
+        ("ClientMap", AREA_MAP, SERVICE),
+        ("ClientMap.spec.locateSites", f"{PLAIN_MAP}  locateSites: false", PLAIN_MAP),
+        ("ClientMap.spec.default=null", AREA_MAP, PLAIN_MAP),
+        ("GlobalService.spec.boundTo", BOUND_SERVICE, SERVICE),
+        ("GlobalService.spec.healthCheck.protocol=HTTPS", SERVICE, SERVICE.replace("HTTPS", "HTTP")),
+        ("GlobalService.spec.targets.*.cluster=ap-southeast-1", SERVICE, BOUND_SERVICE),
     ],
 )
-def test_new_fields_are_rejected_until_every_process_is_upgraded(manifest):
+def test_an_addition_is_rejected_until_every_process_reads_it(monkeypatch, addition, manifest, without_it):
+    assert prepare_text(running("w-b"), manifest).failed_checks == []
+    monkeypatch.setitem(ADDED_IN, addition, __version__)
     assert prepare_text(running(), manifest).failed_checks == []
+    assert prepare_text(running("w-b"), without_it).failed_checks == []
     (rejection,) = prepare_text(running("w-b"), manifest).failed_checks
-    assert "too old" in rejection
-    assert "w-b" in rejection
-
-
-def test_a_map_with_a_default_is_stored_as_older_releases_read_it():
-    assert prepare_text(running("w-b"), PLAIN_MAP).failed_checks == []
-    assert b"locateSites" not in codec.encode(load_documents(PLAIN_MAP)[0][0])
+    assert f"{addition} needs gtm {__version__}, so these processes cannot read it: w-b" in rejection
 
 
 def test_the_short_form_needs_no_cluster_resources():

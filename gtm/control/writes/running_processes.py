@@ -1,0 +1,42 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Rejects a resource that a running process could not use. Pure.
+
+That process would keep planning without the resource, so replicas would route differently.
+"""
+
+from collections.abc import Iterable, Iterator, Mapping
+
+from gtm import __version__
+from gtm.model.document import Cluster, Document
+from gtm.model.document.added_fields import used_additions
+from gtm.model.release import release_of
+from gtm.model.world import World
+from gtm.policy.finding import Finding, Severity, finding_on
+from gtm.policy.running_versions import process_versions
+
+
+def check_running_processes(world: World, documents: Iterable[Document]) -> Iterator[Finding]:
+    """Yield an error for each changed resource that a running process cannot use, even if it is forced."""
+    versions = process_versions(world)
+    has_older_process = any(release_of(each) < release_of(__version__) for each in versions.values())
+    for document in documents:
+        if world.documents.get(document.key) == document:
+            continue
+        if has_older_process:
+            stored = document.model_dump(mode="json", exclude_none=True)
+            for message in unreadable_fields(versions, document.kind, stored):
+                yield finding_on(Severity.ERROR, document, "", message, "upgrade them first")
+        lacks_trust_domain = isinstance(document, Cluster) and document.spec.trust_domain is None
+        if lacks_trust_domain and document.metadata.name in world.profiles:
+            message = "is missing, but the cluster has an agent"
+            yield finding_on(Severity.ERROR, document, "spec.trustDomain", message, "add its trust domain")
+
+
+def unreadable_fields(
+    version_by_process: Mapping[str, str], kind: str, resource: Mapping[str, object]
+) -> Iterator[str]:
+    """Yield a message for each kind, field or enum value in a resource's JSON that a process cannot read."""
+    for addition, release in used_additions(kind, resource):
+        older = [name for name, each in version_by_process.items() if release_of(each) < release_of(release)]
+        if older:
+            yield f"{addition} needs gtm {release}, so these processes cannot read it: {', '.join(older)}"
