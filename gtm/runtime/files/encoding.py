@@ -18,7 +18,3 @@ def decode_text(data: bytes, errors: str = "strict") -> str:
 def read_text(path: Path, errors: str = "strict") -> str:
     """Return `decode_text` of a whole file. Also raises OSError."""
     return decode_text(path.read_bytes(), errors)
-
-
-def decode_lines(data: bytes) -> str:
-    return decode_text(data)

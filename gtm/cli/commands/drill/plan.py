@@ -48,7 +48,7 @@ from gtm.cli.watch import Row
 from gtm.drill.report.redaction import with_redacted_scenario
 from gtm.lab.context import LabContext, read_context
 from gtm.model.errors import ConfigError
-from gtm.runtime.files.encoding import decode_lines
+from gtm.runtime.files.encoding import decode_text
 
 if TYPE_CHECKING:
     from gtm.drill.scenarios.parser import ParsedScenario
@@ -71,7 +71,7 @@ def load_scenario_file(path: Path) -> tuple[str, "ParsedScenario"]:
     from gtm.drill.scenarios.parser import check_schedule_dates, read_drill_scenario
 
     try:
-        text = decode_lines(sys.stdin.buffer.read() if str(path) == "-" else path.read_bytes())
+        text = decode_text(sys.stdin.buffer.read() if str(path) == "-" else path.read_bytes())
     except (OSError, UnicodeDecodeError) as error:
         raise ConfigError([f"{path}: can't be read: {error}"]) from error
     parsed = read_drill_scenario(text, str(path))

@@ -17,6 +17,7 @@ from gtm.cli.output import print_stderr
 from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
 from gtm.model.plan import RoutingPlan
+from gtm.runtime.files.pem import read_pem
 
 _MAX_CA_LENGTH = 65_536
 """The limit of a probe's `tls.ca`."""
@@ -207,7 +208,7 @@ def _read_ca(path: Path) -> str:
     from gtm.model.document.health_check import require_ca_certificates
 
     try:
-        text = require_ca_certificates(path.read_text(encoding="ascii", errors="ignore"))
+        text = require_ca_certificates(read_pem(path).decode())
     except OSError as error:
         raise ConfigError([f"--ca-file {path}: {error.strerror}"]) from None
     except ValueError as error:
@@ -224,6 +225,6 @@ def _read_ca(path: Path) -> str:
 def _trusted_cas() -> str:
     """Return the text of SSL_CERT_FILE. Like OpenSSL, ignore a file that cannot be read."""
     try:
-        return Path(os.environ["SSL_CERT_FILE"]).read_text(encoding="ascii", errors="ignore")
+        return read_pem(Path(os.environ["SSL_CERT_FILE"])).decode()
     except (KeyError, OSError):
         return ""
