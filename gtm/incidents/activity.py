@@ -7,7 +7,7 @@ from gtm.health.overrides import is_unexpired
 from gtm.model.incident import Activity
 from gtm.model.override import DRILL_PREFIX, Action, Override, is_address_or_host_name
 from gtm.model.rollout import RolloutPhase
-from gtm.model.syntax.quantity import humanize_duration
+from gtm.model.syntax.humanize import humanize_duration
 from gtm.model.world import World
 from gtm.routing.timing.ramp import StepRamp
 

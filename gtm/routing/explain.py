@@ -24,7 +24,7 @@ from gtm.model.plan import (
     SourceKind,
 )
 from gtm.model.reason import Reason
-from gtm.model.syntax.quantity import humanize_duration
+from gtm.model.syntax.humanize import humanize_duration
 from gtm.model.world import World
 from gtm.policy.analysis.lockouts import served_lockouts
 from gtm.policy.index.visibility import cluster_scope, read_egress_hosts, service_declaration

@@ -23,7 +23,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.impairment import Impairment, ImpairmentState
 from gtm.model.plan import Route, SourceKind
 from gtm.model.signals import Signal
-from gtm.model.syntax.quantity import humanize_duration
+from gtm.model.syntax.humanize import humanize_duration
 from gtm.model.world import World
 from gtm.routing.eligibility import ACCESSES, CandidateClusters, FallbackTier, build_candidate
 from gtm.routing.inputs.capacity import endpoint_rates

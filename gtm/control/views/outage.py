@@ -15,7 +15,7 @@ from gtm.incidents.closed_without_etcd import state_without_etcd
 from gtm.incidents.facts import LocalProcessHealth, OutageChecks
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.errors import StoreUnavailable
-from gtm.model.syntax.quantity import humanize_duration
+from gtm.model.syntax.humanize import humanize_duration
 from gtm.policy.analysis.lockouts import Lockout, served_lockouts
 from gtm.recovery.plans.held_groups import advise_held, run_of
 from gtm.recovery.switchover.advice import status_row

@@ -7,10 +7,6 @@ from typing import Annotated, Any
 
 from pydantic import BeforeValidator, PlainSerializer
 
-from gtm.model.syntax import humanize
-
-humanize_duration = humanize.humanize_duration
-
 _PART = r"(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d)"
 DURATION_PATTERN = rf"^\s*(0|(?:{_PART})+)\s*$"
 """Go's duration syntax, which Istio and Gateway API use, with `d` for days."""

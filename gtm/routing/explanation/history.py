@@ -9,7 +9,7 @@ from gtm.model.geography.areas import abbreviate_areas
 from gtm.model.ids import ServiceKey
 from gtm.model.persistent_map import Map
 from gtm.model.plan import Source
-from gtm.model.syntax.quantity import humanize_duration
+from gtm.model.syntax.humanize import humanize_duration
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
 from gtm.routing.inputs.service import ServiceInputs, ledger_key

@@ -31,7 +31,7 @@ from gtm.cli.output import (
     show_line,
 )
 from gtm.model.errors import ConfigError
-from gtm.model.syntax.quantity import humanize_duration
+from gtm.model.syntax.humanize import humanize_duration
 from gtm.runtime.retry import Backoff
 
 app = typer.Typer(no_args_is_help=True)

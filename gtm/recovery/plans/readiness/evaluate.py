@@ -11,7 +11,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.plan import Liveness
 from gtm.model.readiness import PlanReadiness, Readiness, ReadinessRecord, StandbyCapacity
 from gtm.model.recovery_run import RecoveryRun, RecoveryState
-from gtm.model.syntax.quantity import humanize_duration
+from gtm.model.syntax.humanize import humanize_duration
 from gtm.model.world import World
 from gtm.policy.analysis.denied_ports import closed_port_warnings, denied_ports
 from gtm.policy.analysis.lockouts import served_lockouts
