@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The explain command locates a client as DNS does."""
+"""The explain command warns if it cannot locate a client."""
 
 import pytest
 
-from gtm.cli.commands.inspect.explain import _source_of
+from gtm.cli.commands.inspect.explain import _check_client_lookup
 from gtm.model.errors import GtmError
 
 CLIENT_MAP = {
@@ -30,10 +30,8 @@ class GeoIpApi:
         raise GtmError("unreadable database")
 
 
-async def test_a_client_is_located_by_geoip() -> None:
-    assert await _source_of(GeoIpApi(), "192.0.2.1") == "clients:eu"
-
-
-async def test_a_failed_geoip_lookup_warns(capsys: pytest.CaptureFixture[str]) -> None:
-    assert await _source_of(GeoIpApi(), "192.0.2.2") == "clients:us"
+async def test_only_a_failed_geoip_lookup_warns(capsys: pytest.CaptureFixture[str]) -> None:
+    await _check_client_lookup(GeoIpApi(), "192.0.2.1")
+    assert capsys.readouterr().err == ""
+    await _check_client_lookup(GeoIpApi(), "192.0.2.2")
     assert "unreadable database" in capsys.readouterr().err
