@@ -157,9 +157,8 @@ def test_a_health_change_reuses_the_result():
     assert not served_lockouts(with_manifests(world, policy(ORDERS)))
 
 
-@pytest.mark.parametrize("reported_before", [None, ()])
-def test_a_lockout_that_older_managers_omit_stops_no_upgrade(reported_before):
-    baseline = incident_baseline(FleetIncidentStatus(plan_time=1, alarms=(), incidents=reported_before))
+def test_a_lockout_that_older_managers_omit_stops_no_upgrade():
+    baseline = incident_baseline(FleetIncidentStatus(plan_time=1, alarms=(), incidents=()))
     (incident,) = incidents(policy(GET))
     after = FleetIncidentStatus(plan_time=2, alarms=(), incidents=(incident,))
     assert not new_incident_summaries(after, baseline)

@@ -90,14 +90,14 @@ class GuardedManagers(Managers):
     async def delete(self, path, body):
         names = {name for _, _, name in body["documents"]}
         if "db" in names:
-            raise GuardRefused(self._failed_checks)
+            raise GuardRefused("a safety check failed").about(self._failed_checks)
         self.names -= names
         return {}
 
 
 @pytest.mark.parametrize(
     ("failed_checks", "remaining"),
-    [("GlobalService/shop/db: is still exported", {"db"}), ("this deletes 2 of 2 resources", {"db", "old"})],
+    [({"GlobalService/shop/db": "is still exported"}, {"db"}), ({}, {"db", "old"})],
 )
 async def test_a_resource_that_cannot_be_deleted_blocks_no_other_deletion(failed_checks, remaining):
     cluster, managers = Cluster(), GuardedManagers(failed_checks)

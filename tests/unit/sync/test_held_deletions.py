@@ -112,19 +112,9 @@ async def test_the_managers_accept_a_digest_only_for_the_resources_that_it_holds
 
 
 @pytest.mark.parametrize(
-    ("text", "is_old_manager"),
-    [
-        ("{}: is still exported", True),
-        ("{}: is still exported", False),
-        ("GlobalService/shop/app01: needs {}, which is still exported", False),
-    ],
+    "text", ["{}: is still exported", "GlobalService/shop/app01: needs {}, which is still exported"]
 )
-async def test_another_failed_check_is_an_incident_until_the_retry_succeeds(
-    fleet, monkeypatch, text, is_old_manager
-):
-    if is_old_manager:
-        monkeypatch.setattr("gtm.control.writes.transactions._blocked_deletions", lambda *_: None)
-
+async def test_another_failed_check_is_an_incident_until_the_retry_succeeds(fleet, monkeypatch, text):
     def check(_world, keys):
         return [text.format(key) for key in keys if key.name in (NAMES[0], NAMES[2])]
 
