@@ -274,10 +274,6 @@ def _resources_without_endpoints(
     public_security = [security for parts in services for security in parts.public_jwt_policies]
     telemetry = catalog.telemetry
     envoy_clusters = _envoy_clusters(catalog, cluster, exported, [*service_security, *public_security])
-    local_domains = frozenset(
-        host for parts in services if catalog.partners for host in parts.service.hosts.domains
-    )
-    partner_hosts = list(federation.egress_hosts(catalog.partners, cluster, local_domains))
     gateway = catalog.trust_bundles.gateway_spiffe_id(cluster)
     tcp_ports = [port.at(gateway) for parts in services for port in parts.tcp_listeners]
     egress_listener = memo.call("", listeners.build_egress_listener, cluster, service_security, telemetry)
@@ -290,7 +286,7 @@ def _resources_without_endpoints(
         *(port.dedicated_listener for port in tcp_ports if port.dedicated_listener is not None),
     ]
     route_configs = [
-        memo.call("", virtual_hosts.build_egress_routes, hosts, cluster, partner_hosts),
+        memo.call("", virtual_hosts.build_egress_routes, hosts, cluster, _partner_hosts(catalog, cluster)),
         memo.call("", virtual_hosts.build_public_routes, hosts, cluster),
     ]
     route_configs = [
@@ -318,7 +314,6 @@ def _resources_without_endpoints(
             workload_identity.identify_callers(listener, cluster, domain, restores_hosts=restores_hosts)
             for listener in all_listeners
         ]
-    sidecar_resources = _sidecar_resources(catalog, cluster, memo)
     patches, plugins = catalog.shared_patches, catalog.plugins
     patched_listeners = [
         upgrades.defer_to_patches(
@@ -329,7 +324,7 @@ def _resources_without_endpoints(
     counts = catalog.inputs.revocation_counts
     patched_listeners = [with_revocations(listener, counts) for listener in patched_listeners]
     return {
-        **sidecar_resources,
+        **_sidecar_resources(catalog, cluster, memo),
         SECRET: secrets,
         CLUSTER: {resource.name: resource for resource in envoy_clusters},
         LISTENER: {resource.name: resource for resource in (*patched_listeners, *patches.added_listeners)},
@@ -338,6 +333,12 @@ def _resources_without_endpoints(
             for routes in route_configs
         },
     }
+
+
+def _partner_hosts(catalog: Catalog, cluster: ClusterName) -> list[bytes]:
+    services = catalog.services.values() if catalog.partners else ()
+    local_domains = frozenset(host for parts in services for host in parts.service.hosts.domains)
+    return list(federation.egress_hosts(catalog.partners, cluster, local_domains))
 
 
 def _egress_fragments(gateway: str, tcp_ports: list[tcp_proxy.TcpListenerParts]) -> list[bytes]:

@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
 from envoy.config.route.v3.route_pb2 import RouteConfiguration
-from hypothesis import HealthCheck, given, settings
+from hypothesis import HealthCheck, example, given, settings
 from hypothesis import strategies as st
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -135,6 +135,7 @@ def broken(snapshot: XdsSnapshot, drop: int) -> XdsSnapshot:
 
 @settings(max_examples=tries(40), deadline=None, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(changes=st.lists(st.lists(CHANGES, max_size=3), min_size=1, max_size=4), drop=st.integers(0, 20))
+@example(changes=[[partial(write, "WorkloadIdentity", "s0000", "s0000", 1)]], drop=0)
 def test_incremental_assembly_equals_a_full_build(
     world: World, changes: list[list[Change]], drop: int
 ) -> None:

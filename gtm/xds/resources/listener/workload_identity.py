@@ -92,7 +92,10 @@ def identify_callers(
 
 def forward_caller(route_config: Resource, cluster: ClusterName) -> Resource:
     """Make a route configuration send the recorded caller. Envoy applies this after the routes' changes."""
-    header_config = route_pb2.RouteConfiguration(request_headers_to_remove=[WORKLOAD_HEADER, ORIGINAL_HEADER])
+    # The last part has the fields after the virtual hosts. Extending it keeps the canonical field order.
+    *head, tail = route_config.parts
+    header_config = route_pb2.RouteConfiguration.FromString(tail)
+    header_config.request_headers_to_remove.extend([WORKLOAD_HEADER, ORIGINAL_HEADER])
     if route_config.name == ListenerName.INGRESS:
         header_config.request_headers_to_remove.append(HOST_HEADER)
     if route_config.name != ListenerName.PUBLIC:
@@ -100,7 +103,7 @@ def forward_caller(route_config: Resource, cluster: ClusterName) -> Resource:
     if route_config.name == ListenerName.EGRESS:
         header_config.request_headers_to_add.append(_from_metadata(SOURCE_HEADER, _CALLER_SUFFIX, cluster))
     return resource_from_bytes(
-        ROUTE, route_config.name, [*route_config.parts, header_config.SerializeToString(deterministic=True)]
+        ROUTE, route_config.name, [*head, header_config.SerializeToString(deterministic=True)]
     )
 
 
