@@ -2,6 +2,7 @@
 """Reports the callers and routes that security policies unexpectedly exclude or admit on TCP ports. Pure."""
 
 from collections.abc import Iterator, Mapping
+from functools import cache
 
 from gtm.model.connection_access import (
     OTHER_WORKLOADS,
@@ -15,6 +16,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.security import ALWAYS, NEVER, ServiceSecurity
 from gtm.model.traffic import ConnectionRule
 from gtm.model.workload_identity import WorkloadTrust
+from gtm.policy.analysis.all_routes import translate_all_routes
 from gtm.policy.analysis.lockouts import PortPolicies, ProtectedPort, with_only_rule
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.index.hosts import HostIndex
@@ -31,6 +33,7 @@ def _precondition(resources: DocumentSet) -> str:
 def check_protected_ports(resources: DocumentSet) -> Iterator[Finding]:
     prefix, policies = _precondition(resources), PortPolicies(resources)
     with_http_port = {service.service for service in resources.proxied if service.has_requests}
+    public_ports = cache(lambda: translate_all_routes(resources).public_ports)
     for port in policies.ports(resources.proxied):
         lockouts = policies.lockouts(port)
         for lockout in lockouts:
@@ -42,7 +45,8 @@ def check_protected_ports(resources: DocumentSet) -> Iterator[Finding]:
             severity = Severity.WARNING if port.access else Severity.INFO
             yield finding_on(severity, lockout.policy, lockout.field_path, message, lockout.cause.fix)
         if port.access and port.access.callers and not lockouts:
-            yield from _check_callers(port, port.access, prefix)
+            is_public = port.service.spec.ports[0].port in public_ports().get(port.service.service, ())
+            yield from _check_callers(port, port.access, prefix, is_public=is_public)
             yield from _check_conditions(port, policies, prefix)
             # check_connection_policies reports the HTTP fields of the other services.
             if port.service.service in with_http_port and OTHER_WORKLOADS not in dict(port.access.callers):
@@ -95,7 +99,9 @@ def _check_conditions(port: ProtectedPort, policies: PortPolicies, prefix: str) 
             yield finding_on(Severity.WARNING, policy, "spec.rules", message, hint)
 
 
-def _check_callers(port: ProtectedPort, access: ConnectionAccess, prefix: str) -> Iterator[Finding]:
+def _check_callers(
+    port: ProtectedPort, access: ConnectionAccess, prefix: str, *, is_public: bool
+) -> Iterator[Finding]:
     message = f"{prefix}only pods with an injected sidecar can connect to {port} from inside the fleet"
     yield finding_on(Severity.INFO, port.identity_policy, "spec", message)
     if prefix and OTHER_WORKLOADS not in dict(access.callers):
@@ -103,7 +109,7 @@ def _check_callers(port: ProtectedPort, access: ConnectionAccess, prefix: str) -
         yield finding_on(Severity.WARNING, port.identity_policy, "spec", message)
     spec = port.service.spec
     # A TLS port has separate chains for external clients, to which STRICT does not apply.
-    if spec.hosts and (spec.ports[0].protocol == "TCP" or OTHER_WORKLOADS not in dict(access.callers)):
+    if is_public and (spec.ports[0].protocol == "TCP" or OTHER_WORKLOADS not in dict(access.callers)):
         message = f"{prefix}{port} needs an identity, so it is closed to external clients of {spec.hosts[0]}"
         hint = "exempt the port from the policy, or remove the service's hosts"
         yield finding_on(Severity.WARNING, port.identity_policy, "spec", message, hint)

@@ -2,10 +2,12 @@
 """The rule of `gtm analyze` for settings that admit more callers than they seem to. Pure."""
 
 from collections.abc import Iterator, Sequence
+from functools import cache
 
 from gtm.model.document import AuthorizationPolicy, GlobalService
 from gtm.model.security import ALWAYS, NEVER, ServiceSecurity
 from gtm.model.workload_identity import names_gateway, replace_identity_checks
+from gtm.policy.analysis.all_routes import translate_all_routes
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.authorization import by_target, security_of
 from gtm.policy.translate.document_set import DocumentSet
@@ -39,14 +41,15 @@ def _check_anonymous_callers(resources: DocumentSet) -> Iterator[Finding]:
     policy_index = by_target(resources.policies)
     peer_index = by_target(resources.peer_authentications)
     reported = set()
+    public_ports = cache(lambda: translate_all_routes(resources).public_ports)
     for service in resources.proxied:
         policies = policy_index.of(service)
         if not any(policy.action == "DENY" for policy in policies):
             continue
         for single_port in service.by_port():
             port = single_port.spec.ports[0]
-            needs_certificate = not service.spec.hosts and is_strict(
-                service, port.port, peer_index.of(service)
+            needs_certificate = is_strict(service, port.port, peer_index.of(service)) and (
+                port.port not in public_ports().get(service.service, ())
             )
             if not port.is_http or needs_certificate or _rejects_anonymous(single_port, policies):
                 continue
@@ -54,7 +57,7 @@ def _check_anonymous_callers(resources: DocumentSet) -> Iterator[Finding]:
                 if policy.key not in reported and _denies_workloads(security_of(single_port, [policy], ())):
                     reported.add(policy.key)
                     message = f"a caller of {service.service} avoids this policy by sending no certificate"
-                    hint = "use ALLOW, or a STRICT PeerAuthentication if the service has no public hosts"
+                    hint = "use ALLOW, or a STRICT PeerAuthentication if the port is not public"
                     yield finding_on(Severity.WARNING, policy, "spec.rules", message, hint)
 
 

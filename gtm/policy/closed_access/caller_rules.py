@@ -29,8 +29,8 @@ from gtm.model.security import (
     ServiceSecurity,
 )
 from gtm.model.workload_identity import WorkloadTrust, checks_of, names_gateway, replace_checks
+from gtm.policy.analysis.all_routes import translate_all_routes
 from gtm.policy.closed_access.record import ClosedAccess
-from gtm.policy.closed_access.unpublished import translate_all_routes
 from gtm.policy.translate.authorization import by_target, security_of
 from gtm.policy.translate.authorization_tcp import connection_security
 from gtm.policy.translate.document_set import DocumentSet

@@ -5,17 +5,14 @@ from collections.abc import Iterator
 
 from gtm.model.document import GlobalService
 from gtm.model.document.global_service import PUBLIC_PORTS
-from gtm.model.document.index import key_by_rank
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.traffic import ConnectionRule, HttpRoutingRule
-from gtm.policy.analysis.virtual_service import build_analysis_host_index
+from gtm.policy.analysis.all_routes import translate_all_routes
 from gtm.policy.closed_access.record import ClosedAccess
-from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.port_owners import listeners_with_shadowed_sni
 from gtm.policy.translate.document_set import DocumentSet
 from gtm.policy.translate.public_routes import private_targets, share_public_port
-from gtm.policy.translate.service_entry import translate_service_entries
-from gtm.policy.translate.service_routes import TranslatedRoutes, translate_routes
+from gtm.policy.translate.service_routes import TranslatedRoutes
 
 
 def find_private_ports(resources: DocumentSet) -> Iterator[ClosedAccess]:
@@ -106,21 +103,3 @@ def _public_rules(
                 if any(match.on_public_listener for match in rule.matches):
                     hosts -= group.hosts  # The first group with rules for a host serves it.
                     yield rule, port.port if index else 0, False
-
-
-def translate_all_routes(resources: DocumentSet) -> TranslatedRoutes:
-    services = {service.service: service for service in resources.proxied}
-    services |= translate_service_entries(
-        resources.service_entries, resources.proxied, resources.destination_rules
-    )
-    host_index = build_analysis_host_index(
-        list(services.values()), resources.destination_rules, resources.gateways, (), resources.grants
-    )
-    return translate_routes(
-        key_by_rank(resources.virtual_services),
-        key_by_rank(resources.gateway_routes),
-        resources.connection_routes,
-        services,
-        host_index,
-        Memo(),
-    )

@@ -128,3 +128,18 @@ def test_deleting_a_publication_warns_that_its_records_stay():
     assert "its records stay in example.com" in warning
     assert warning in map(str, prepare(world, [], [published.key]).findings)
     assert not deletion_warnings(world, [web.key])
+
+
+def test_only_a_public_port_counts_as_open_to_external_clients():
+    def messages(public_ports, policies):
+        ports = f"[{{name: http, port: 80}}, {ADMIN_PORT}, {{name: db, port: 5432, protocol: TCP}}]"
+        metadata = f"namespace: shop, name: web, annotations: {{gtm.internal/public-ports: '{public_ports}'}}"
+        web = resource("GlobalService", f"{APEX}, ports: {ports}", metadata)
+        return " ".join(finding.message for finding in analyze(load(web + IDENTITY + STRICT + policies)))
+
+    rule = "{from: [{source: {namespaces: [test]}}], to: [{operation: {ports: ['9090']}}]}"
+    deny = written("AuthorizationPolicy", f"{{action: DENY, rules: [{rule}]}}")
+    assert "avoids this policy" in messages("9090", deny)
+    assert "avoids this policy" not in messages("5432", deny)
+    assert "closed to external clients" in messages("5432", "")
+    assert "closed to external clients" not in messages("9090", "")
