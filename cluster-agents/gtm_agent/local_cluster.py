@@ -103,7 +103,10 @@ class AgentLocalComponents:
         self.gateway_server.load_callbacks.append(self._on_load)
         find_service = source.service if isinstance(source, KubernetesSource) else lambda _: None
         self.gateway_addresses = GatewayAddressTracker(
-            settings.gateways, find_service, updates.addresses_changed
+            settings.gateways,
+            find_service,
+            updates.addresses_changed,
+            has_host_certificates=self._certificates is not None,
         )
         self.balancers = ExternalLoadBalancerTracker(self._balancers_changed)
         self.self_probe = SelfProbe(

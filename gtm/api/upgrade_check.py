@@ -4,7 +4,7 @@
 The check runs in the client, because the managers of the previous release do not know its rules.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 
 import msgspec
@@ -13,9 +13,10 @@ from gtm import __version__
 from gtm.api.client import ApiClient
 from gtm.api.vm_gateways import read_vm_gateway_addresses
 from gtm.model.document import Document, GlobalService
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.public_https import ListenersWithoutHttps, PublicHttps, listeners_without_https
 from gtm.model.release import release_of
-from gtm.model.report import ServiceReport
+from gtm.model.report import ClusterProfile, ServiceReport
 from gtm.policy.closed_access.private_ranges import find_public_clusters
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.closed_access.report import is_in_effect, unaccepted, unaccepted_closed_access
@@ -38,21 +39,43 @@ async def runs_older_release(client: ApiClient) -> bool:
     return any(map(is_older_release, [(await client.get("status"))["version"], *versions]))
 
 
-async def closed_by_upgrade(client: ApiClient, manifests: Sequence[Document] = ()) -> list[ClosedAccess]:
-    """Check the stored resources alone too, because the fleet runs them until the manifests are applied."""
+async def closed_by_upgrade(
+    client: ApiClient,
+    manifests: Sequence[Document] = (),
+    installed_https: Mapping[ClusterName, PublicHttps] | None = None,
+) -> list[ClosedAccess]:
+    """Check the stored resources alone too, because the fleet runs them until the manifests are applied.
+
+    `installed_https` describes the public listeners whose settings the caller knows.
+    """
     stored = await _stored_documents(client)
     has_gateways = bool(await client.get("gateways", _TIMEOUT_S))
     addresses = await read_vm_gateway_addresses(client)
+    listeners = await _listeners_without_https(client, installed_https or {})
     found: list[ClosedAccess] = []
     for documents in (stored, [*stored, *manifests]) if manifests else (stored,):
         resources = build_document_set(list({document.key: document for document in documents}.values()))
-        resources = replace(resources, gateway_use=GatewayUse(has_gateways=has_gateways))
+        resources = replace(
+            resources, gateway_use=GatewayUse(has_gateways=has_gateways, listeners_without_https=listeners)
+        )
         found += unaccepted_closed_access(resources)
         found += unaccepted(find_public_clusters(resources, addresses))
     affected = {service for closed in found for service in closed.services}
     services = (each for each in stored if isinstance(each, GlobalService) and each.service in affected)
     use = GatewayUse(has_gateways=has_gateways, bypassing_services=await _bypassing(client, services))
     return [closed for closed in found if is_in_effect(closed, use)]
+
+
+async def _listeners_without_https(
+    client: ApiClient, installed: Mapping[ClusterName, PublicHttps]
+) -> ListenersWithoutHttps:
+    """The plan lists each cluster's gateways as its profile does."""
+    profiles = msgspec.convert((await client.get("plan", _TIMEOUT_S))["clusters"], dict[str, ClusterProfile])
+    listeners = (
+        (cluster, installed.get(cluster, https) if https is PublicHttps.UNKNOWN else https)
+        for cluster, https in listeners_without_https(profiles)
+    )
+    return frozenset(listener for listener in listeners if listener[1] is not PublicHttps.ALWAYS)
 
 
 async def _bypassing(client: ApiClient, services: Iterable[GlobalService]) -> frozenset[ServiceKey]:

@@ -5,6 +5,7 @@ It needs a resource whose closure nobody has accepted, and gateways that keep en
 the way that the default does. An outage that already has an incident joins that one.
 """
 
+import dataclasses
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
@@ -18,13 +19,14 @@ from gtm.model.document import GlobalService
 from gtm.model.ids import ClusterName, ServiceName
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan, Source, SourceKind
+from gtm.model.public_https import ListenersWithoutHttps, listeners_without_https
 from gtm.model.reason import Reason
 from gtm.model.world import World
 from gtm.policy.analysis.lockouts import ResourcesKey
 from gtm.policy.closed_access.private_ranges import find_denying_clusters
 from gtm.policy.closed_access.record import INCIDENT_KIND, ClosedAccess
 from gtm.policy.closed_access.report import describe_fix, unaccepted, unaccepted_closed_access
-from gtm.policy.translate.document_set import build_document_set
+from gtm.policy.translate.document_set import GatewayUse, build_document_set
 from gtm.routing.calls import failing_callers
 
 _BY_POLICY, _LOST_ROUTE = (Denial.POLICY, Denial.CLOSED), (Denial.NO_ROUTE, Denial.NOT_FOUND)
@@ -33,7 +35,8 @@ DENIALS_BY_CAUSE: Mapping[str, Sequence[Denial]] = {
     "private-route": _LOST_ROUTE,
     "gateway-selector": _LOST_ROUTE,
     "missing-gateway": _LOST_ROUTE,
-    "gateway-restriction": (Denial.FORBIDDEN,),
+    "gateway-restriction": (Denial.FORBIDDEN, Denial.CLOSED),
+    "https-only": (Denial.FORBIDDEN,),
     "source-match": (Denial.FORBIDDEN, Denial.NOT_FOUND, Denial.ABORTED),
     "caller-identity": _BY_POLICY,
     "caller-address": _BY_POLICY,
@@ -41,6 +44,7 @@ DENIALS_BY_CAUSE: Mapping[str, Sequence[Denial]] = {
     "client-gateway": _BY_POLICY,
     "gateway-claims": (Denial.POLICY,),
     "unmet-tls": (Denial.UNREACHABLE,),
+    "wildcard-tls": (Denial.UNREACHABLE,),
     "residency": (Denial.UNREACHABLE,),
 }
 """How gateways end the calls of each cause. They deny no call of a service for the other causes."""
@@ -90,7 +94,9 @@ def _denied(world: World, plan: RoutingPlan) -> Iterator[tuple[ClosedAccess, lis
                 by_port[port].add(cluster)
     if not (by_service or by_port):
         return
-    for closed in _closures(ResourcesKey(id(world.documents), world)):
+    for closed in _closures(
+        ResourcesKey(id(world.documents), world), listeners_without_https(world.profiles)
+    ):
         evidence = [
             _Evidence(denial, service, cluster)
             for service in map(str, closed.services)
@@ -110,10 +116,12 @@ def _denied(world: World, plan: RoutingPlan) -> Iterator[tuple[ClosedAccess, lis
 
 
 @lru_cache(maxsize=2)
-def _closures(key: ResourcesKey) -> list[ClosedAccess]:
+def _closures(key: ResourcesKey, listeners: ListenersWithoutHttps) -> list[ClosedAccess]:
     world = key.world
     by_age = sorted(world.documents, key=lambda name: (world.created.get(name, 0), name))
-    return list(unaccepted_closed_access(build_document_set([world.documents[name] for name in by_age])))
+    resources = build_document_set([world.documents[name] for name in by_age])
+    use = GatewayUse(listeners_without_https=listeners)
+    return list(unaccepted_closed_access(dataclasses.replace(resources, gateway_use=use)))
 
 
 def _needs_forbidden_cluster(plan: RoutingPlan, name: ServiceName, caller: ClusterName) -> bool:

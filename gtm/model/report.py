@@ -64,6 +64,9 @@ class Gateway(msgspec.Struct, frozen=True, kw_only=True):
     """The gateway does not serve `/.gtm/ready`, so witnesses use a TCP health check."""
     routes_by_host: bool | msgspec.UnsetType = msgspec.UNSET
     """The Host alone selects the service at the ingress listener, as in Istio's gateways and Envoy 1.36."""
+    public_https: str | msgspec.UnsetType = msgspec.UNSET
+    """For which hosts the public listener sees HTTPS: `always`, `own-certificate` or `never`.
+    Older agents omit it."""
 
     @property
     def is_foreign(self) -> bool:

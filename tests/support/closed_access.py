@@ -14,6 +14,7 @@ _API_VERSIONS = {
     **dict.fromkeys(
         ("VirtualService", "DestinationRule", "ServiceEntry", "Gateway"), "networking.istio.io/v1"
     ),
+    "EnvoyFilter": "networking.istio.io/v1alpha3",
     "HTTPRoute": "gateway.networking.k8s.io/v1",
 }
 GATEWAYS = [f"{cluster_trust_domain(name)}/gtm/gateway/{name}" for name in ("eu", "us", "ap")]
@@ -125,14 +126,16 @@ def _missing_gateway():
     return Case(*_foreign_route("missing"), [_listener_gateway("missing", {"from": "All"})])
 
 
-def _server_case(namespace, port, protocol, tls, fixed_tls):
+def _server_case(namespace, port, protocol, tls):
+    """The fix works on a public listener without TLS too."""
     host = f"{namespace}.example.org"
     server = {"port": {"number": port, "protocol": protocol, "name": "web"}, "hosts": [host]}
     gateway = resource("Gateway", f"{namespace}/front", {"servers": [server | {"tls": tls}]})
     route = resource(
         "VirtualService", f"{namespace}/web", {"hosts": [host], "gateways": ["front"], "http": [_to("web")]}
     )
-    return Case(gateway, [route, public_service(namespace)], [edited(gateway, servers=[server | fixed_tls])])
+    fixed = server | {"port": {"number": 80, "protocol": "HTTP", "name": "web"}}
+    return Case(gateway, [route, public_service(namespace)], [edited(gateway, servers=[fixed])])
 
 
 def _unmet_tls():
@@ -214,10 +217,9 @@ CASES = {
     ),
     "gateway-selector": _gateway_selector(),
     "missing-gateway": _missing_gateway(),
-    "gateway-restriction": _server_case(
-        "mutual", 443, "HTTPS", {"mode": "ISTIO_MUTUAL"}, {"tls": {"mode": "SIMPLE"}}
-    ),
-    "https-redirect": _server_case("redirect", 80, "HTTP", {"httpsRedirect": True}, {}),
+    "gateway-restriction": _server_case("mutual", 443, "HTTPS", {"mode": "ISTIO_MUTUAL"}),
+    "https-only": _server_case("secure", 443, "HTTPS", {"mode": "SIMPLE"}),
+    "https-redirect": _server_case("redirect", 80, "HTTP", {"httpsRedirect": True}),
     "unmet-tls": _unmet_tls(),
     "source-match": _source_match(),
     "residency": _residency(),
@@ -228,3 +230,32 @@ CASES = {
     "removed-token": _removed_token(),
     "gateway-claims": _gateway_claims(),
 }
+
+
+def _tls_rule(name, host, others):
+    rule = resource("DestinationRule", name, {"host": host, "trafficPolicy": {"tls": {"mode": "SIMPLE"}}})
+    return Case(rule, others, [edited(rule, trafficPolicy={})])
+
+
+def _skipped_filter():
+    config = {"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC"}
+    value = {"name": "access", "typed_config": config}
+    patch = {"applyTo": "HTTP_FILTER", "patch": {"operation": "INSERT_FIRST", "value": value}}
+    inbound = patch | {"match": {"context": "SIDECAR_INBOUND"}}
+    document = resource("EnvoyFilter", "filter/web", {"configPatches": [inbound]})
+    return Case(document, [public_service("filter")], [edited(document, configPatches=[patch])])
+
+
+def _residency_gap():
+    service = public_service("gap", routing={"policy": {"residency": {"ap": ["ap"]}}})
+    return Case(service, CASES["residency"].others, [edited(service, routing={})])
+
+
+_WILDCARD = {"hosts": ["*.wild.test"], "ports": [{"number": 80, "name": "http", "protocol": "HTTP"}]}
+REJECTED_WHEN_NEW = {
+    "skipped-tls": _tls_rule("caller/web", "web.callee.global", [public_service("callee")]),
+    "wildcard-tls": _tls_rule("wild/api", "api.wild.test", [resource("ServiceEntry", "wild/all", _WILDCARD)]),
+    "skipped-filter": _skipped_filter(),
+    "residency-gap": _residency_gap(),
+}
+"""Stored resources whose callers gateways do not deny."""

@@ -15,6 +15,7 @@ import structlog
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.multicluster_service import GatewayAddressesOnPort
+from gtm.model.public_https import public_https
 from gtm.model.report import Gateway, GatewayLimits, GatewayPorts
 from gtm.runtime.waiting import until_tick_s
 from gtm_agent.addresses.resolver import CachingResolver
@@ -40,7 +41,10 @@ class GatewayAddressTracker:
         settings: Sequence[GatewaySettings],
         find_service: Callable[[ServiceKey], KubeService | None],
         on_change: Callable[[], None],
+        *,
+        has_host_certificates: bool = False,
     ) -> None:
+        self._has_host_certificates = has_host_certificates
         self._settings = settings
         self._find_service = find_service
         self._on_change = on_change
@@ -64,10 +68,19 @@ class GatewayAddressTracker:
                 limits=_limits(gateway),
                 connect_only=gateway.connect_only or msgspec.UNSET,
                 routes_by_host=bool(gateway.external and gateway.ingress) or msgspec.UNSET,
+                public_https=self._public_https(gateway) if gateway.public else msgspec.UNSET,
             )
             for gateway in self._settings
             if gateway.name in self._addresses_by_gateway
         )
+
+    def _public_https(self, gateway: GatewaySettings) -> str:
+        """An external gateway gets no restriction from gtm, so it counts as serving every host."""
+        return public_https(
+            has_certificate=bool(gateway.public_certificate or gateway.public_secret or gateway.external),
+            trusted_hops=gateway.public_trusted_hops,
+            has_host_certificates=self._has_host_certificates,
+        ).value
 
     async def run(self) -> None:
         """Follow load balancers until cancelled."""

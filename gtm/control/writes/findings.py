@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from gtm.dns.tools.check_zone import document_findings
 from gtm.model.document import Document
 from gtm.model.ids import DocumentKey
+from gtm.model.public_https import listeners_without_https
 from gtm.model.world import World
 from gtm.policy.analysis import rules
 from gtm.policy.costs.callers import clusters_without_callers, is_client_only
@@ -29,7 +30,11 @@ def gateway_use_of(world: World) -> GatewayUse:
         for key, service in world.global_services().items()
         if is_client_only(service.spec, world.services.get(key, {}).values())
     )
-    return GatewayUse(has_gateways=has_gateways, bypassing_services=bypassing)
+    return GatewayUse(
+        has_gateways=has_gateways,
+        bypassing_services=bypassing,
+        listeners_without_https=listeners_without_https(world.profiles),
+    )
 
 
 def findings_of(

@@ -6,7 +6,7 @@ The loader lists the fields that make such demands in an annotation, which every
 
 from collections.abc import Iterator
 from enum import IntEnum
-from typing import NamedTuple
+from typing import Literal, NamedTuple
 
 from gtm.model.document.gateway import Gateway
 
@@ -22,6 +22,8 @@ CLIENT_CURVES = ("X25519", "P-256")
 """The curves that Envoy accepts by default."""
 HTTPS_REDIRECT = "httpsRedirect"
 _TLS_PROTOCOLS = frozenset({"HTTPS", "TLS"})
+_HTTP_PROTOCOLS = frozenset({"HTTP", "HTTPS", "HTTP2", "GRPC", "GRPC-WEB"})
+RouteKind = Literal["HTTP", "TLS", "TCP"]
 
 
 class ClientRestriction(IntEnum):
@@ -40,8 +42,10 @@ class RestrictedListener(NamedTuple):
     restriction: ClientRestriction
     field_path: str
     host_pattern: str
-    name: str = ""
-    port: int = 0
+    name: str
+    port: int
+    route_kind: RouteKind
+    """The routes that the listener's protocol is for. TLS means passthrough."""
 
 
 def restricted_listeners(gateway: Gateway) -> Iterator[RestrictedListener]:
@@ -51,14 +55,23 @@ def restricted_listeners(gateway: Gateway) -> Iterator[RestrictedListener]:
         path, mode = f"spec.servers[{index}]", server.tls.mode if server.tls is not None else ""
         own_fields = [*fields, f"{path}.tls.mode"] if mode == "ISTIO_MUTUAL" else fields
         has_tls = server.port.protocol in _TLS_PROTOCOLS or mode == "SIMPLE"
+        kind = _route_kind(server.port.protocol, is_passthrough=mode.endswith("PASSTHROUGH"))
         for host in server.hosts:
             pattern = host.rpartition("/")[2]
             yield RestrictedListener(
-                *_restriction(path, own_fields, has_tls), pattern, "", server.port.number
+                *_restriction(path, own_fields, has_tls), pattern, "", server.port.number, kind
             )
     for index, listener in enumerate(gateway.spec.listeners):
         restriction = _restriction(f"spec.listeners[{index}]", fields, listener.protocol in _TLS_PROTOCOLS)
-        yield RestrictedListener(*restriction, listener.hostname or "*", listener.name, listener.port)
+        is_passthrough = listener.tls is not None and listener.tls.mode == "Passthrough"
+        kind = _route_kind(listener.protocol, is_passthrough=is_passthrough)
+        yield RestrictedListener(*restriction, listener.hostname or "*", listener.name, listener.port, kind)
+
+
+def _route_kind(protocol: str, *, is_passthrough: bool) -> RouteKind:
+    if is_passthrough and protocol in _TLS_PROTOCOLS:
+        return "TLS"
+    return "HTTP" if protocol in _HTTP_PROTOCOLS else "TCP"
 
 
 def _restriction(listener_path: str, fields: list[str], has_tls: bool) -> tuple[ClientRestriction, str]:

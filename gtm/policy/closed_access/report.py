@@ -10,7 +10,7 @@ from gtm.policy.translate.document_set import DocumentSet, GatewayUse
 
 ACCEPT_ANNOTATION = "gtm.internal/accept-closed"
 """Lists the causes whose effect on a resource is intended, separated by commas."""
-_CAUSES_IN_SIDECARS = frozenset({"unlisted-ports"})
+_CAUSES_WITHOUT_GATEWAYS = frozenset({"unlisted-ports", "residency-gap"})
 
 
 def unaccepted_closed_access(resources: DocumentSet) -> Iterator[ClosedAccess]:
@@ -21,7 +21,7 @@ def unaccepted_closed_access(resources: DocumentSet) -> Iterator[ClosedAccess]:
 def is_in_effect(closed: ClosedAccess, use: GatewayUse) -> bool:
     """Return False if gtm's gateways get none of the calls, so that they deny nobody."""
     is_bypassed = bool(closed.services) and use.bypassing_services.issuperset(closed.services)
-    return closed.cause in _CAUSES_IN_SIDECARS or (use.has_gateways and not is_bypassed)
+    return closed.cause in _CAUSES_WITHOUT_GATEWAYS or (use.has_gateways and not is_bypassed)
 
 
 def unaccepted(found: Iterable[ClosedAccess]) -> Iterator[ClosedAccess]:

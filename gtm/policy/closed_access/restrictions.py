@@ -4,21 +4,16 @@
 from collections.abc import Iterator, Sequence
 
 from gtm.model.document import DestinationRule, GlobalService
-from gtm.model.document.gateway_restrictions import ClientRestriction, restricted_listeners
-from gtm.model.document.index import key_by_rank
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE, index_rules_by_host
 from gtm.model.document.istio.unmet_tls import if_sets_tls, index_tls_rules, unmet_tls_rules
 from gtm.policy.analysis.virtual_service import build_analysis_host_index
 from gtm.policy.closed_access.record import ClosedAccess
-from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.hosts import HostIndex
 from gtm.policy.translate.document_set import DocumentSet
-from gtm.policy.translate.restricted_hosts import HttpRouteResource, restricted_hosts
+from gtm.policy.translate.restricted_hosts import HttpRouteResource
 from gtm.policy.translate.service_entry import translate_service_entries
 from gtm.policy.translate.virtual_service import matched_services
 from gtm.policy.translate.virtual_service_delegate import merge_all_delegates
-
-HTTPS_REDIRECT_CAUSE = "https-redirect"
 
 
 def find_unmet_tls(resources: DocumentSet) -> Iterator[ClosedAccess]:
@@ -60,39 +55,6 @@ def _why_unmet(rule: DestinationRule, service: GlobalService) -> tuple[str, str,
             fix = f"set tls.mode to SIMPLE, MUTUAL or DISABLE in a rule for {service.metadata.name}"
             return f"{path}.tls.mode", "ISTIO_MUTUAL isn't supported for an external host", fix
     return "spec.host", "another rule for this host overrides this rule's TLS", "merge the rules into one"
-
-
-def find_restricted_hosts(resources: DocumentSet) -> Iterator[ClosedAccess]:
-    """Report the hosts that a Gateway's field closes, to all clients or to those without TLS."""
-    in_use = {
-        listener.restriction for gateway in resources.gateways for listener in restricted_listeners(gateway)
-    }
-    if in_use.isdisjoint({ClientRestriction.DENY_ALL, ClientRestriction.REDIRECT_PLAINTEXT}):
-        return
-    routes, host_index = _routes_and_index(resources)
-    gateways = {f"{gateway.key.namespace}/{gateway.key.name}": gateway for gateway in resources.gateways}
-    restricted = restricted_hosts(resources.gateways, key_by_rank(routes), host_index, Memo())
-    for key, by_host in sorted(restricted.items()):
-        for host, (restriction, gateway_name, field_path) in by_host.items():
-            if restriction is ClientRestriction.DENY_ALL:
-                change = "write SIMPLE" if field_path.endswith(".mode") else "remove it"
-                yield ClosedAccess(
-                    cause="gateway-restriction",
-                    resource=gateways[gateway_name],
-                    field_path=field_path,
-                    message=f"the public listener can't enforce it, so every request for {host} gets a 403",
-                    fix=f"{change} to admit all clients; an AuthorizationPolicy can limit them",
-                    services=(key,),
-                )
-            elif restriction is ClientRestriction.REDIRECT_PLAINTEXT:
-                yield ClosedAccess(
-                    cause=HTTPS_REDIRECT_CAUSE,
-                    resource=gateways[gateway_name],
-                    field_path=field_path,
-                    message=f"a public listener without TLS redirects every request for {host} to HTTPS",
-                    fix="remove it if the listener must serve plaintext; one with TLS needs no change",
-                    services=(),
-                )
 
 
 def find_source_denials(resources: DocumentSet) -> Iterator[ClosedAccess]:

@@ -7,9 +7,12 @@ from gtm.policy.closed_access.any_identity import find_any_identity_denials
 from gtm.policy.closed_access.caller_rules import find_caller_rules
 from gtm.policy.closed_access.gateway_attachment import find_routes_without_gateway, find_unknown_selectors
 from gtm.policy.closed_access.gateway_policies import find_restricted_connections
+from gtm.policy.closed_access.gateway_restrictions import find_https_only_hosts, find_restricted_hosts
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.closed_access.residency import find_closed_failovers
-from gtm.policy.closed_access.restrictions import find_restricted_hosts, find_source_denials, find_unmet_tls
+from gtm.policy.closed_access.residency_gaps import find_residency_gaps
+from gtm.policy.closed_access.restrictions import find_source_denials, find_unmet_tls
+from gtm.policy.closed_access.skipped_restrictions import find_misplaced_tls, find_skipped_filters
 from gtm.policy.closed_access.tokens import find_gateway_claims, find_removed_tokens
 from gtm.policy.closed_access.unlisted_ports import find_closed_pod_ports
 from gtm.policy.closed_access.unpublished import find_private_ports, find_private_routes
@@ -21,9 +24,13 @@ FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = (
     find_routes_without_gateway,
     find_unknown_selectors,
     find_closed_failovers,
+    find_residency_gaps,
     find_closed_pod_ports,
     find_unmet_tls,
+    find_misplaced_tls,
+    find_skipped_filters,
     find_restricted_hosts,
+    find_https_only_hosts,
     find_source_denials,
     find_removed_tokens,
     find_gateway_claims,

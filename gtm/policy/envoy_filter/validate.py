@@ -130,10 +130,10 @@ def validate_envoy_filter(document: EnvoyFilter) -> list[FieldError]:
                     field_path=("spec", "configPatches", index, "applyTo"), reason=reason, fix_hint=fix_hint
                 )
             )
-    return [*errors, *_find_skipped_access_filters(document)]
+    return [*errors, *find_skipped_access_filters(document)]
 
 
-def _find_skipped_access_filters(document: EnvoyFilter) -> Iterator[FieldError]:
+def find_skipped_access_filters(document: EnvoyFilter) -> Iterator[FieldError]:
     """Report the filters that deny callers, and that some or all requests would not pass."""
     patches = {
         index: patch

@@ -38,6 +38,7 @@ from gtm.model.document import (
 from gtm.model.document.cluster import ClusterSpec
 from gtm.model.document_base import LocalityPart, Metadata
 from gtm.model.ids import ClusterName, ServiceKey, WitnessName
+from gtm.model.public_https import ListenersWithoutHttps
 from gtm.model.workload_identity import WorkloadTrust, read_workload_trust
 from gtm.policy.translate.egress_gateway import inline_egress_gateway_routes
 from gtm.policy.translate.mixer_quota import MixerResources, read_mixer
@@ -50,6 +51,7 @@ class GatewayUse:
     has_gateways: bool = True
     bypassing_services: frozenset[ServiceKey] = frozenset()
     """The services that only targets or another controller's ingress serve."""
+    listeners_without_https: ListenersWithoutHttps = frozenset()
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -5,7 +5,7 @@ A host belongs to the GlobalService that has it, or else to the oldest entry. La
 ports. External services are in no cluster, so they are not part of the plan.
 """
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import Literal
 
 from gtm.model.document import (
@@ -22,7 +22,7 @@ from gtm.model.document.istio.service_entry import EntryEndpointPart, EntryPortP
 from gtm.model.document_base import Metadata
 from gtm.model.ids import ServiceKey
 from gtm.policy.finding import Severity
-from gtm.policy.index.hosts import kubernetes_names
+from gtm.policy.index.hosts import host_breadth, host_covers, kubernetes_names
 from gtm.policy.index.port_owners import port_owners
 
 _PROTOCOLS: Mapping[str, Literal["HTTP", "HTTP2", "GRPC", "TLS"]] = {
@@ -45,7 +45,8 @@ def translate_service_entries(
     `entries` must be sorted oldest first. A TLS port becomes HTTP if `rules` configure TLS origination for
     it.
     """
-    owned_hosts = _service_keys_by_host(services)
+    owned_hosts, entries, rules = _service_keys_by_host(services), tuple(entries), tuple(rules)
+    entries += tuple(entry for _, entry in _entries_below_wildcards(entries, owned_hosts, rules))
     ports: dict[ServiceKey, dict[int, EntryPortPart]] = {}
     endpoints: dict[ServiceKey, dict[int, ExternalEndpoints]] = {}
     keys: dict[str, ServiceKey] = {}
@@ -58,7 +59,6 @@ def translate_service_entries(
                 if port.number not in ports.setdefault(key, {}):
                     ports[key][port.number] = port
                     endpoints.setdefault(key, {})[port.number] = _external_endpoints(entry, host, port)
-    rules = tuple(rules)
     external = {key: _service(key, tuple(ports[key].values()), endpoints[key]) for key in ports}
     if not any(map(_tls_origination_ports, rules)):
         return external
@@ -73,18 +73,53 @@ def translate_service_entries(
     return external
 
 
+def rules_below_wildcards(
+    entries: Sequence[ServiceEntry], services: Iterable[GlobalService], rules: Iterable[DestinationRule]
+) -> list[DestinationRule]:
+    """Return the rules that ask for TLS to a host that only a wildcard entry covers."""
+    return [rule for rule, _ in _entries_below_wildcards(entries, _service_keys_by_host(services), rules)]
+
+
+def _entries_below_wildcards(
+    entries: Sequence[ServiceEntry], owned_hosts: Collection[str], rules: Iterable[DestinationRule]
+) -> Iterator[tuple[DestinationRule, ServiceEntry]]:
+    """Give such a host its own copy of the narrowest wildcard's entries, so that its TLS rule applies."""
+    listed = {host for entry in entries for host in entry.spec.hosts}
+    wildcards = sorted((host for host in listed if "*" in host), key=host_breadth)
+    for rule in rules if wildcards else ():
+        host = rule.spec.host
+        wildcard = next((pattern for pattern in wildcards if host_covers(pattern, host)), None)
+        asks_for_tls = any(policy.tls and policy.tls.mode != "DISABLE" for _, policy in rule.traffic_policies)
+        if wildcard is None or not asks_for_tls or host in listed or host in owned_hosts:
+            continue
+        # A TCP port cannot tell hosts apart, and the callers of a TLS port bring their own TLS.
+        covering = [entry for entry in entries if wildcard in entry.spec.hosts]
+        protocols = {_PROTOCOLS.get(port.protocol, "TLS") for entry in covering for port in entry.spec.ports}
+        for entry in covering if protocols - {"TLS"} else ():
+            ports = tuple(port for port in entry.spec.ports if port.protocol in _PROTOCOLS)
+            spec = entry.spec.model_copy(update={"hosts": (host,), "ports": ports})
+            yield rule, entry.model_copy(update={"spec": spec})
+
+
 def first_labels(entries: Iterable[ServiceEntry]) -> dict[str, bool]:
-    """Return the first DNS label of each entry's hosts. Every name of such a service starts with it."""
-    return {host.partition(".")[0]: True for entry in entries for host in entry.spec.hosts}
+    """Return the first DNS label of each entry's hosts, and each wildcard in full."""
+    hosts = (host for entry in entries for host in entry.spec.hosts)
+    return {host if "*" in host else host.partition(".")[0]: True for host in hosts}
+
+
+def _is_related(host: str, entry_first_label_set: Mapping[str, bool]) -> bool:
+    labels = host.split(".")
+    wildcards = (".".join(["*", *labels[start:]]) for start in range(1, len(labels) + 1))
+    return any(name in entry_first_label_set for name in (labels[0], *wildcards))
 
 
 def service_if_related(
     service: GlobalService, entry_first_label_set: Mapping[str, bool]
 ) -> GlobalService | None:
-    """Return the service if one of its hosts starts with a label from `first_labels`, else None."""
+    """Return the service if one of its hosts fits a result of `first_labels`, else None."""
     return (
         service
-        if any(host.partition(".")[0] in entry_first_label_set for host in _service_keys_by_host([service]))
+        if any(_is_related(host, entry_first_label_set) for host in _service_keys_by_host([service]))
         else None
     )
 
@@ -92,10 +127,8 @@ def service_if_related(
 def rule_if_related(
     rule: DestinationRule, entry_first_label_set: Mapping[str, bool]
 ) -> DestinationRule | None:
-    """Return the rule if it could match a host that starts with one of `entry_first_label_set`, else None."""
-    return (
-        rule if "*" in rule.spec.host or rule.spec.host.partition(".")[0] in entry_first_label_set else None
-    )
+    """Return the rule if it could match a host that fits a result of `first_labels`, else None."""
+    return rule if "*" in rule.spec.host or _is_related(rule.spec.host, entry_first_label_set) else None
 
 
 def _tls_origination_ports(rule: DestinationRule) -> frozenset[int]:

@@ -18,7 +18,13 @@ from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.hosts import HostIndex, IstioOrGatewayApiRoute, add_unowned_hosts
 from gtm.policy.translate.http_route import HttpOrGrpcRoute, route_rules
 from gtm.policy.translate.public_ports import PublicPorts, find_public_ports
-from gtm.policy.translate.restricted_hosts import HostRestriction, HttpRouteResource, restricted_hosts
+from gtm.policy.translate.restricted_hosts import (
+    HostRestriction,
+    HttpRouteResource,
+    listeners_if_restricted,
+    restricted_hosts,
+)
+from gtm.policy.translate.restricted_ports import ClosedPorts, closing_rule, find_closed_ports
 from gtm.policy.translate.tcp_route import translate_connection_routes
 from gtm.policy.translate.virtual_service import host_rules, longest_timeouts
 from gtm.policy.translate.virtual_service_delegate import index_delegates, merge_delegates
@@ -39,6 +45,7 @@ class TranslatedRoutes(TrackedTables):
     longest_route_timeout_s: Mapping[ServiceKey, float]
     public_ports: PublicPorts
     restricted_hosts: Mapping[ServiceKey, Mapping[str, HostRestriction]]
+    closed_ports: ClosedPorts
 
 
 def translate_routes(
@@ -59,9 +66,8 @@ def translate_routes(
     host_index = add_unowned_hosts(host_index, [virtual_services, route_documents], memo)
     http_routes = _translate_http_routes(virtual_services, route_documents, host_index, memo)
     tcp_routes = translate_connection_routes(connection_routes, host_index, services)
-    tcp_routes |= connection_rules(
-        sort_by_rank(memo.map_items(_if_tcp_or_tls, declared)), host_index, services
-    )
+    istio_connection_routes = sort_by_rank(memo.map_items(_if_tcp_or_tls, declared))
+    tcp_routes |= connection_rules(istio_connection_routes, host_index, services)
     attached_hosts: dict[ServiceKey, dict[str, bool]] = {}
     for host, service_key in sorted(host_index.backend_by_unowned_host.items()):
         attached_hosts.setdefault(service_key, {})[host] = host in host_index.hosts_without_backend
@@ -73,8 +79,16 @@ def translate_routes(
     public_ports = find_public_ports(services, routes, host_index, memo)
     timeouts = longest_timeouts(http_routes, memo)
     http_documents: dict[Rank, HttpRouteResource] = {**virtual_services, **route_documents}
-    restricted = restricted_hosts(gateways, http_documents, host_index, memo)
-    return TranslatedRoutes(http_routes, attached_hosts, tcp_routes, timeouts, public_ports, restricted)
+    listeners = listeners_if_restricted(gateways)
+    restricted = restricted_hosts(listeners, http_documents, host_index, memo)
+    closed = find_closed_ports(
+        listeners, [*istio_connection_routes, *connection_routes], host_index, services, public_ports
+    )
+    for port, names in closed.items():
+        tcp_routes[port] = (closing_rule(names), *tcp_routes.get(port, ()))
+    return TranslatedRoutes(
+        http_routes, attached_hosts, tcp_routes, timeouts, public_ports, restricted, closed
+    )
 
 
 def _merged_root_virtual_service(

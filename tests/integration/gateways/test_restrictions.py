@@ -21,6 +21,8 @@ from tests.integration.gateways.mesh import Mesh, apply, ask, running_mesh
 from tests.support.envoy import Backend, eventually
 from tests.support.gateway_world import route, service_document
 from tests.support.pki import LabPki, Leaf, forge
+from tests.support.ports import free_port
+from tests.support.tcp_backend import answers
 
 pytestmark = pytest.mark.integration
 
@@ -123,6 +125,24 @@ async def test_an_external_host_gets_no_plaintext_against_a_tls_rule(
         assert await status(gateways, session, "web.shop.global") == 200
 
 
+async def test_a_tls_rule_applies_to_a_host_below_a_wildcard_entry(
+    gateways: Mesh, session: aiohttp.ClientSession, recorder: Recorder
+) -> None:
+    wildcard = entry(recorder.port).replace(HOST, "'*.example.org'")
+    await apply(gateways, wildcard)
+    await until_status(gateways, session, 200)
+    for rules in (
+        rule(f"trafficPolicy: {{{SIMPLE}}}"),
+        rule(f"trafficPolicy: {{{MESH_TLS}}}", namespace="bank"),
+    ):
+        await apply(gateways, wildcard + rules)
+        await until_status(gateways, session, 503)
+        recorder.received.clear()
+        assert await status(gateways, session) == 503
+        assert {data[:1] for data in recorder.received} <= {b"\x16", b""}, rules
+        assert await status(gateways, session, "other.example.org") == 200
+
+
 async def test_a_missing_file_closes_plaintext_but_keeps_working_tls(
     gateways: Mesh, session: aiohttp.ClientSession, tmp_path: Path
 ) -> None:
@@ -197,6 +217,7 @@ async def test_the_public_listener_obeys_the_restrictions_of_a_gateway(
         (f"{{{http}, tls: {{httpsRedirect: true}}}}, {{{https}, {SIMPLE}}}", 301, 200),
         (f"{{{https}, tls: {{mode: SIMPLE, credentialName: a}}}}", 403, 200),
         (f"{{{https}, {MESH_TLS}}}", 403, 403),
+        (f"{{{https}, {SIMPLE}}}, {{hosts: ['*'], port: {{number: 22, protocol: TCP}}}}", 403, 200),
     ):
         await apply(gateways, istio("Gateway", f"servers: [{servers}]") + routes)
         for host in ("web.example.com", "WEB.example.com:80", "a.apps.example.com"):
@@ -218,3 +239,39 @@ async def test_a_route_that_denies_callers_by_label_denies_all_internal_callers_
         (await ask(session, eu, side=side, host="web.example.com", path=path))[0] for side, path in calls
     ]
     assert statuses == [403, 200, 200]
+
+
+async def test_a_gateway_restriction_closes_its_tcp_and_tls_routes(tmp_path: Path, pki: LabPki) -> None:
+    init_trust_domain(tmp_path / "ca", "outside.test")
+    (tmp_path / "pair.pem").write_bytes(b"".join(forge(tmp_path / "ca", Leaf(dns_names=(HOST,)))))
+    server, client = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER), ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    server.load_cert_chain(tmp_path / "pair.pem")
+    client.check_hostname, client.verify_mode = False, ssl.CERT_NONE
+    port = free_port("127.0.61.1")
+    services = (
+        service_document("shop/db", ["db.test"], protocol="TCP", port=port, request=None),
+        service_document("shop/vault", ["vault.test", "open.test"], protocol="TLS", port=443, request=None),
+    )
+    to_vault = "match: [{sniHosts: [vault.test]}], route: [{destination: {host: vault}}]"
+    routes = istio("VirtualService", f"hosts: [vault.test], gateways: [a], tls: [{{{to_vault}}}]") + istio(
+        "VirtualService", "hosts: [db.test], gateways: [a], tcp: [{route: [{destination: {host: db}}]}]", "b"
+    )
+    plan = {str(service.service): (route("eu", {"eu": 100}),) for service in services}
+    async with running_mesh(tmp_path, pki, ["eu"], services, plan, 1, tls=server) as mesh:
+        eu = mesh.sites["eu"]
+        names = (("public", "vault.test"), ("public", "open.test"), ("egress", "vault.shop.global"))
+        for tcp, tls, expected in (
+            ("TCP}", "", [True, True, True, True]),
+            ("TCP}, bind: 10.0.0.1", "", [False, True, True, True]),
+            ("TCP}", "bind: 10.0.0.1", [True, False, True, True]),
+            (f"TLS}}, {SIMPLE}", "", [False, True, True, True]),
+        ):
+            servers = (
+                f"{{hosts: ['*'], port: {{number: {port}, protocol: {tcp}}}, "
+                f"{{hosts: ['*'], port: {{number: 443, protocol: TLS}}, tls: {{mode: PASSTHROUGH}}, {tls}}}, "
+                "{hosts: ['*'], port: {number: 80, protocol: HTTP}}"
+            )
+            await apply(mesh, istio("Gateway", f"servers: [{servers}]") + routes)
+            backends = [await answers(eu.address, port)]
+            backends += [await answers(eu.address, eu.ports[side], client, name) for side, name in names]
+            assert list(map(bool, backends)) == expected, servers

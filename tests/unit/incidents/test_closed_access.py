@@ -17,7 +17,15 @@ from gtm.model.signals import RESPONSES_SHARD, ResponseSample, SignalReport
 from gtm.routing.simulation.scenarios import settle_and_plan
 from gtm.store import keys
 from gtm.store.fold import restore_world
-from tests.support.closed_access import CASES, HTTP, accepted, cluster, public_service, text_of
+from tests.support.closed_access import (
+    CASES,
+    HTTP,
+    REJECTED_WHEN_NEW,
+    accepted,
+    cluster,
+    public_service,
+    text_of,
+)
 from tests.support.fleet_records import report
 from tests.support.lockouts import with_manifests
 from tests.unit.routing import worlds
@@ -70,7 +78,8 @@ def naming(world, cause):
         ("private-port", "port/web", {"not-found"}),
         ("private-route", "route/web", {"not-found", "no-route"}),
         ("missing-gateway", "missing/web", {"not-found", "no-route"}),
-        ("gateway-restriction", "mutual/web", {"forbidden"}),
+        ("gateway-restriction", "mutual/web", {"forbidden", "closed"}),
+        ("https-only", "secure/web", {"forbidden"}),
         ("caller-identity", "identity/web", {"policy", "closed"}),
         ("gateway-claims", "claims/web", {"policy"}),
         ("https-redirect", "redirect/web", set()),
@@ -170,4 +179,4 @@ def test_the_manual_lists_every_cause():
     page = Path(__file__).parents[3].joinpath("docs/operations/security.md").read_text()
     section = page.partition("## Closed access")[2].partition("\n## ")[0]
     documented = {line.split("`")[1] for line in section.splitlines() if line.startswith("| `")}
-    assert documented == {*CASES, "unlisted-ports"} >= DENIALS_BY_CAUSE.keys()
+    assert documented == {*CASES, *REJECTED_WHEN_NEW, "unlisted-ports"} >= DENIALS_BY_CAUSE.keys()

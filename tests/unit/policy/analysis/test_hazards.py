@@ -7,6 +7,8 @@ from gtm.control.writes.plan_change import deletion_warnings, prepare, with_chan
 from gtm.model.world import World
 from gtm.policy.analysis.rules import analyze
 from gtm.policy.load import load_documents
+from tests.support.lockouts import identity
+from tests.support.pki import make_pki
 from tests.unit.policy.analysis.test_findings import PARENT, told, written
 
 
@@ -130,12 +132,14 @@ def test_deleting_a_publication_warns_that_its_records_stay():
     assert not deletion_warnings(world, [web.key])
 
 
-def test_only_a_public_port_counts_as_open_to_external_clients():
+def test_only_a_public_port_counts_as_open_to_external_clients(tmp_path):
+    mesh = f"\n---\n{identity(make_pki(tmp_path, ['eu']))}\n"
+
     def messages(public_ports, policies):
         ports = f"[{{name: http, port: 80}}, {ADMIN_PORT}, {{name: db, port: 5432, protocol: TCP}}]"
         metadata = f"namespace: shop, name: web, annotations: {{gtm.internal/public-ports: '{public_ports}'}}"
         web = resource("GlobalService", f"{APEX}, ports: {ports}", metadata)
-        return " ".join(finding.message for finding in analyze(load(web + IDENTITY + STRICT + policies)))
+        return " ".join(finding.message for finding in analyze(load(web + mesh + STRICT + policies)))
 
     rule = "{from: [{source: {namespaces: [test]}}], to: [{operation: {ports: ['9090']}}]}"
     deny = written("AuthorizationPolicy", f"{{action: DENY, rules: [{rule}]}}")

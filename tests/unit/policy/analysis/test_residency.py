@@ -1,10 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`gtm analyze` reports the traffic that `routing.policy.residency` does not restrict."""
+"""Analysis reports the traffic that `routing.policy.residency` does not restrict, and a write adds none."""
 
 import pytest
 
+from gtm.control.writes.plan_change import prepare
 from gtm.model.document import GlobalService, GlobalServiceSpec, PolicyPart, Routing, ServicePortPart
 from gtm.model.document_base import Metadata
+from gtm.model.persistent_map import Map
+from gtm.model.world import World
 from gtm.policy.analysis.rules import analyze
 from tests.support.gateway_world import policy_document, service_document
 from tests.unit.policy.analysis.test_placement import cluster
@@ -17,10 +20,19 @@ UNMAPPED = (
 )
 
 
+def is_gap(finding):
+    return finding.rule == "residency-gaps" or finding.hint.endswith("residency-gap")
+
+
+def rejections(stored, *written):
+    return prepare(World(documents=Map({each.key: each for each in stored})), written).failed_checks
+
+
 @pytest.mark.parametrize(
     ("fields", "policy", "messages"),
     [
         (PUBLIC, {"residency": {"ch": ("eu",)}}, []),
+        (PUBLIC, {"residency": {"ch": ("eu",), "eu": ("eu",)}}, []),
         (PUBLIC, {"residency": {"de": ("eu",)}}, [UNMAPPED]),
         (PUBLIC, {"residency": {"de": ("eu",)}, "forbidden_clusters": ("us-1",)}, []),
         ({}, {"residency": {"de": ("eu",)}}, []),
@@ -32,10 +44,10 @@ def test_traffic_that_can_leave_the_allowed_regions_is_reported(fields, policy, 
     ports = (ServicePortPart(name="http", port=80),)
     spec = GlobalServiceSpec(ports=ports, routing=Routing(policy=PolicyPart(**policy)), **fields)
     service = GlobalService(metadata=Metadata(name="web", namespace="shop"), spec=spec)
-    findings = analyze(
-        [cluster("eu-1", "eu"), cluster("us-1", "us"), client_map_of_regions("ch", "us"), service]
-    )
-    assert [finding.message for finding in findings if finding.rule == "residency-gaps"] == messages
+    fleet = [cluster("eu-1", "eu"), cluster("us-1", "us"), client_map_of_regions("ch", "us")]
+    assert len(rejections(fleet, service)) == messages.count(UNMAPPED)
+    findings = analyze([*fleet, service])
+    assert [finding.message for finding in findings if is_gap(finding)] == messages
 
 
 @pytest.mark.parametrize(
@@ -61,4 +73,8 @@ spec:
   http: [{route: [{destination: {host: web}, weight: 90}, {destination: {host: canary}, weight: 10}]}]
 """),
     ]
-    assert [finding.message for finding in analyze(documents) if finding.rule == "residency-gaps"] == messages
+    assert [finding.message for finding in analyze(documents) if is_gap(finding)] == messages
+    for written in documents[3:]:
+        assert len(rejections([each for each in documents if each is not written], written)) == len(messages)
+    assert rejections(documents, service_document("shop/other")) == []
+    assert rejections([*documents, cluster("ap-1", "ap")], cluster("ap-1", "eu")) == []

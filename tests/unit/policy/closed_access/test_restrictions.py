@@ -3,10 +3,11 @@
 
 from itertools import permutations
 
+import msgspec
 import pytest
 
 from gtm.control.writes.plan_change import prepare
-from gtm.model.document import Document
+from gtm.model.document import Document, EnvoyFilter
 from gtm.model.persistent_map import Map
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
 from gtm.model.world import World
@@ -79,7 +80,7 @@ def closed(*documents: Document) -> list[tuple[str, str]]:
         ([rule(MESH_TLS, "istio-system/a", "*"), rule("trafficPolicy: {tls: {mode: DISABLE}}")], None),
         ([rule(MESH_TLS, "istio-system/a", "*.local")], None),
         ([rule(MESH_TLS, host="web"), rule(f"{SELECTOR}, {MESH_TLS}", "shop/b", "web")], None),
-        ([rule(SIMPLE, "bank/a", "web.shop.global")], None),
+        ([rule(MESH_TLS, "bank/a", "web.shop.global")], None),
         ([rule(f"{SELECTOR}, {POOL}")], None),
     ],
 )
@@ -90,8 +91,6 @@ def test_a_rule_whose_tls_would_be_dropped_is_reported(rules: list[Document], fi
 def test_a_gateway_field_is_reported_only_if_it_restricts_a_host_that_gtm_serves() -> None:
     mutual = "tls: {mode: ISTIO_MUTUAL}"
     assert closed(gateway(mutual), routes()) == [("gateway-restriction", "spec.servers[0].tls.mode")]
-    redirect = gateway("tls: {httpsRedirect: true}", "tls: {mode: SIMPLE}")
-    assert closed(redirect, routes()) == [("https-redirect", "spec.servers[0].tls.httpsRedirect")]
     assert closed(gateway(mutual)) == []
     assert closed(gateway("tls: {mode: SIMPLE}"), routes()) == []
     assert closed(gateway(mutual, selector="egressgateway"), routes()) == []
@@ -160,3 +159,78 @@ def test_a_tls_rule_that_gateways_would_skip_is_rejected() -> None:
     (error,) = prepare(world_with(), [rule(SIMPLE, "bank/a", "web.shop.global")]).failed_checks
     assert "move it to shop" in error
     assert prepare(world_with(), [rule(MESH_TLS, "bank/a", "web.shop.global")]).failed_checks == []
+
+
+def test_a_stored_restriction_that_gtm_would_reject_is_reported() -> None:
+    assert closed(rule(SIMPLE, "bank/a", "web.shop.global")) == [("skipped-tls", "metadata.namespace")]
+    wildcard = istio(
+        "ServiceEntry", "hosts: ['*.example.net'], ports: [{number: 80, name: a, protocol: HTTP}]", "shop/b"
+    )
+    assert closed(wildcard, rule(SIMPLE, host="api.example.net")) == [("wildcard-tls", "spec.host")]
+    assert closed(wildcard, rule(POOL, host="api.example.net")) == []
+    assert closed(wildcard, rule(SIMPLE, host="*.example.net")) == []
+
+    def access_filter(context: str) -> Document:
+        config = {"@type": "type.googleapis.com/envoy.extensions.filters.http.rbac.v3.RBAC"}
+        patch = {"operation": "INSERT_FIRST", "value": {"name": "a", "typed_config": config}}
+        patches = [{"applyTo": "HTTP_FILTER", "match": {"context": context}, "patch": patch}]
+        metadata = {"namespace": "shop", "name": "a"}
+        return EnvoyFilter.model_validate({"metadata": metadata, "spec": {"configPatches": patches}})
+
+    assert closed(access_filter("SIDECAR_INBOUND")) == [
+        ("skipped-filter", "spec.configPatches[0].match.context")
+    ]
+    assert closed(access_filter("ANY")) == []
+
+
+@pytest.mark.parametrize(
+    ("https", "server", "expected"),
+    [
+        ("never", "tls: {mode: SIMPLE}", ("https-only", "have no certificate")),
+        ("never", "tls: {httpsRedirect: true}", ("https-redirect", "in a loop")),
+        ("own-certificate", "tls: {mode: SIMPLE}", ("https-only", "have no certificate")),
+        (msgspec.UNSET, "tls: {mode: SIMPLE}", ("https-only", "too old to report")),
+        ("always", "tls: {mode: SIMPLE}", None),
+        ("always", "tls: {httpsRedirect: true}", None),
+        ("never", "", None),
+    ],
+)
+def test_a_host_that_requires_https_is_reported_where_the_listener_may_lack_it(
+    https: str, server: str, expected: tuple[str, str] | None
+) -> None:
+    profile = ClusterProfile(gateways=(msgspec.structs.replace(GATEWAY, public_https=https),))
+    world = world_with().evolve(profiles=Map({"eu": profile}))
+    preview = prepare(world, [gateway(server), routes()])
+    found = [str(each) for each in preview.findings if each.rule == "closed-access"]
+    assert (preview.failed_checks, len(found)) == ([], 1 if expected else 0)
+    assert all(text in found[0] for text in expected or ())
+
+
+@pytest.mark.parametrize(("protocol", "kind", "port"), [("TCP", "TCPRoute", 5432), ("TLS", "TLSRoute", 443)])
+def test_a_restricted_listener_of_a_connection_route_is_reported(protocol: str, kind: str, port: int) -> None:
+    def causes(tls: str) -> list[tuple[str, str]]:
+        head = "---\n{apiVersion: gateway.networking.k8s.io/v1, metadata: {namespace: shop, name: db}"
+        listener = f"{{name: a, port: {port}, {tls}}}"
+        rules = (
+            "hostnames: [db.test], " * (protocol == "TLS")
+            + f"rules: [{{backendRefs: [{{name: db, port: {port}}}]}}]"
+        )
+        documents, _ = load_documents(
+            f"{head}, kind: Gateway, spec: {{gatewayClassName: a, listeners: [{listener}]}}}}\n"
+            f"{head}, kind: {kind}, spec: {{parentRefs: [{{name: db}}], {rules}}}}}\n"
+        )
+        assert len(documents) == 2
+        return closed(
+            service_document("shop/db", ["db.test"], protocol=protocol, port=port, request=None), *documents
+        )
+
+    plain, restricted, field = {
+        "TCP": ("protocol: TCP", "protocol: TLS, tls: {mode: Terminate}", ""),
+        "TLS": (
+            "protocol: TLS, tls: {mode: Passthrough}",
+            "protocol: TLS, tls: {mode: Passthrough, options: {a: b}}",
+            ".tls.options",
+        ),
+    }[protocol]
+    assert causes(plain) == []
+    assert causes(restricted) == [("gateway-restriction", f"spec.listeners[0]{field}")]
