@@ -5,8 +5,8 @@ from collections.abc import Iterator
 
 from gtm.model.caller_checks import for_external
 from gtm.model.security import ALWAYS
+from gtm.policy.analysis.all_routes import translate_all_routes
 from gtm.policy.closed_access.record import ClosedAccess
-from gtm.policy.closed_access.unpublished import translate_all_routes
 from gtm.policy.translate.authorization import selects_ingress_gateway
 from gtm.policy.translate.authorization_tcp import ingress_gateway_connection_security
 from gtm.policy.translate.document_set import DocumentSet
