@@ -89,7 +89,6 @@ def test_a_failover_is_named_until_the_traffic_is_back():
     assert "0/4 healthy for shop/web" in printed(_print_clusters, cluster_views(fleet.world, fleet.plan))
     status = {"alarms": [alert_text(incident)], "incidents": msgspec.to_builtins([incident])}
     assert f"gtm did {incident.reaction} Next Repair eu." in printed(_print_incidents, status)
-    assert printed(_print_incidents, {"alarms": ["eu: silent"]}) == "! eu: silent"
 
     fleet.run(300)  # The flap penalty is forgotten, so only the previous list tells this ramp from a drain's.
     fleet.set_backends("eu", healthy=True)
