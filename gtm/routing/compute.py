@@ -378,6 +378,20 @@ def _affects_all_services(before: FleetInputs, after: FleetInputs) -> bool:
     )
 
 
+def _changed_service_maps(
+    world: World, old_world: World
+) -> list[tuple[Mapping[ServiceKey, object], Mapping[ServiceKey, object]]]:
+    """Return the new and the old version of each changed map that has an entry for a service."""
+    versions = (
+        (world.services, old_world.services),
+        (world.service_ledgers, old_world.service_ledgers),
+        (world.rollouts, old_world.rollouts),
+        (world.active, old_world.active),
+        (world.target_votes, old_world.target_votes),
+    )
+    return [(new, old) for new, old in versions if new is not old]
+
+
 def _outdated_services(
     plan_cache: PlanCache, fleet: FleetInputs
 ) -> tuple[list[ServiceKey], list[ServiceKey]]:
@@ -389,7 +403,7 @@ def _outdated_services(
     services_with_new_demand = changed_services(old_fleet.demand, fleet.demand)
     cost_changes = CostChanges(old_fleet.costs, fleet.costs)
     updated_overrides = changed_overrides(old_fleet, fleet)
-    has_new_votes = world.target_votes is not old_world.target_votes
+    changed_maps = _changed_service_maps(world, old_world)
     has_new_voters = old_fleet.health_check_voters != fleet.health_check_voters
     is_fleet_wide = updated_clusters or updated_overrides or old_fleet.costs is not fleet.costs
     # A source's region decides which clusters a residency policy allows.
@@ -406,11 +420,7 @@ def _outdated_services(
             planned is None
             or not planned.is_complete
             or resource is not old_fleet.services.get(key)
-            or world.services.get(key) is not old_world.services.get(key)
-            or world.service_ledgers.get(key) is not old_world.service_ledgers.get(key)
-            or world.rollouts.get(key) is not old_world.rollouts.get(key)
-            or world.active.get(key) is not old_world.active.get(key)
-            or (has_new_votes and world.target_votes.get(key) is not old_world.target_votes.get(key))
+            or any(new.get(key) is not old.get(key) for new, old in changed_maps)
             or (has_new_voters and key in world.target_votes)
             or _is_due(planned, old_world, world)
             or (updated_clusters and not updated_clusters.isdisjoint(planned.cluster_names))

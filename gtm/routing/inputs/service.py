@@ -178,7 +178,11 @@ def service_inputs_of(
     )
     service_name = str(key)
     ledger = world.service_ledgers.get(key, ServiceLedger())
-    reports = {name: _drop_invalid_counts(reported[name]) for name in cluster_names if name in reported}
+    reports = {
+        name: _drop_invalid_counts(report)
+        for name, report in sorted(reported.items())
+        if name in cluster_views
+    }
     spec = resource.spec
     destinations = {}
     factor = overprovisioning_factor(spec, DEFAULT_FACTOR)
