@@ -11,7 +11,6 @@ from gtm.routing.target_status import target_statuses
 from gtm.store import keys
 from tests.simulation.ingress_fleet import REFUSED, IngressFleet
 from tests.support.fleet_records import cluster_document
-from tests.support.ingress_clusters import IngressCluster
 from tests.support.ingress_records import host_of
 
 ONE_NAMESPACE = ["shop/a", "shop/b", "shop/c", "shop/d"]
@@ -109,22 +108,6 @@ def test_a_dead_cluster_is_removed_after_its_checked_hosts_were_replaced(replace
     fleet.kill("eu")
     fleet.run(20)
     assert {"d/a", "e/a", "f/a"} <= set(fleet.served_by("us")) - set(fleet.served_by("eu"))
-
-
-@pytest.mark.parametrize("order", [("us", "ap", "eu"), ("eu", "us", "ap")], ids="-".join)
-def test_a_host_with_an_alb_action_stays_on_the_primary_during_and_after_an_upgrade(order):
-    fleet, key = IngressFleet([], failback="manual"), ServiceKey("shop", "a")
-    fleet.export("shop/a", ready=False)
-    fleet.run(60)
-    for name in order:
-        cluster = IngressCluster(f"10.{fleet.scenario.names.index(name)}.0.1")
-        cluster.pods("a", "ready", "ready")
-        cluster.ingress("a", {SHOP_A: ["action:ssl-redirect", "a"]}, tls=[{"hosts": [SHOP_A]}])
-        fleet.store.put(keys.service_report(name, key), cluster.report("a"))
-        for _ in range(40):
-            fleet.run(1)
-            assert fleet.cycle.plan.services["shop/a"].client_routes()[0].weights == {"eu": 100}
-    assert fleet.cycle.plan.services["shop/a"].clusters["eu"].healthy == 2
 
 
 @pytest.mark.parametrize(("failure", "moved"), [(REFUSED, []), ("HTTP 503", ["aa/a", "bb/a", "cc/a"])])

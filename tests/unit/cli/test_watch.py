@@ -26,6 +26,16 @@ def status() -> dict[str, Any]:
         "etcd_connected": True,
         "digests": {"plan": "ef38f2420a320c32"},
         "alarms": ["eu: silent. Restart it"],
+        "incidents": [
+            {
+                "severity": "warning",
+                "summary": "eu: silent",
+                "started_s": None,
+                "effect": "",
+                "reaction": "",
+                "next_step": "Restart it.",
+            }
+        ],
         "findings": [],
         "clusters": fleet.cluster_views(world, plan),
         "gateways": [{"gateway": "eu-1", "cluster": "eu", "state": "SYNCED", "since_s": 0, "nacks": []}],
