@@ -4,12 +4,14 @@
 import io
 from typing import Any
 
+import msgspec
 import pytest
 from rich.console import Console
 
 from gtm.cli.commands.inspect.status import _print_services, _print_status, _print_witnesses
 from gtm.cli.watch import changed_lines, cluster_lines, service_lines, status_lines
 from gtm.control.views import fleet
+from gtm.model.incident import Incident, IncidentSeverity
 from gtm.routing.compute import compute_plan
 from tests.simulation.scripted import ScriptedFleet
 
@@ -26,16 +28,6 @@ def status() -> dict[str, Any]:
         "etcd_connected": True,
         "digests": {"plan": "ef38f2420a320c32"},
         "alarms": ["eu: silent. Restart it"],
-        "incidents": [
-            {
-                "severity": "warning",
-                "summary": "eu: silent",
-                "started_s": None,
-                "effect": "",
-                "reaction": "",
-                "next_step": "Restart it.",
-            }
-        ],
         "findings": [],
         "clusters": fleet.cluster_views(world, plan),
         "gateways": [{"gateway": "eu-1", "cluster": "eu", "state": "SYNCED", "since_s": 0, "nacks": []}],
@@ -66,7 +58,10 @@ def test_each_change_is_one_line(status: dict[str, Any]) -> None:
 @pytest.mark.parametrize("columns", [40, 80])
 def test_no_word_is_folded_in_a_narrow_terminal(status: dict[str, Any], columns: int) -> None:
     console = Console(file=io.StringIO(), width=columns, highlight=False, markup=False, emoji=False)
-    _print_status(status, console)
+    incident = Incident(
+        id="agent-silent/eu", kind="agent-silent", severity=IncidentSeverity.WARNING, summary="eu: silent"
+    )
+    _print_status(status | {"incidents": msgspec.to_builtins([incident])}, console)
     _print_witnesses(status["witnesses"], console)
     _print_services(status["services"], console)
     assert isinstance(console.file, io.StringIO)
