@@ -45,7 +45,7 @@ async def _ask_managers(installation: Installation) -> list[str]:
     except (ApiUnreachable, StoreUnavailable, CommandFailed, InstallError) as error:
         installation.progress(f"warning: cannot check the versions of the running processes: {error}")
         return []
-    running = {row["name"]: row for row in processes if row["heartbeat"] and not row["stale"]}
+    running = {row["name"]: row for row in processes if row["heartbeat"] and not row.get("stale")}
     staying = {name: row for name, row in running.items() if leaving.isdisjoint((name, row["site"]))}
     kept = clusters.intersection(staying).difference(_clusters_with_new_bootstraps(installation))
     return [
