@@ -15,7 +15,6 @@ from gtm.model.document.gateway_restrictions import (
     RouteKind,
     restricted_listeners,
 )
-from gtm.model.document.index import Rank
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.gateway_sides import listener_for_labels
@@ -61,7 +60,7 @@ def listeners_if_restricted(gateways: Iterable[Gateway]) -> ListenersByGateway:
 
 def restricted_hosts(
     listeners: ListenersByGateway,
-    routes: Mapping[Rank, HttpRouteResource],
+    routes: Mapping[DocumentKey, HttpRouteResource],
     host_index: HostIndex,
     memo: Memo,
 ) -> Mapping[ServiceKey, Mapping[str, HostRestriction]]:
@@ -118,7 +117,7 @@ def _most_specific(
 
 
 def weakest_by_host(
-    demands_by_route: Mapping[Rank, list[Demand]] | Mapping[DocumentKey, list[Demand]],
+    demands_by_route: Mapping[DocumentKey, list[Demand]],
 ) -> dict[str, HostRestriction] | None:
     weakest: dict[str, HostRestriction] = {}
     for demand in sorted(demand for demands in demands_by_route.values() for demand in demands):

@@ -20,7 +20,6 @@ from gtm.policy.translate.http_route import HttpOrGrpcRoute, route_rules
 from gtm.policy.translate.public_ports import PublicPorts, find_public_ports
 from gtm.policy.translate.restricted_hosts import (
     HostRestriction,
-    HttpRouteResource,
     listeners_if_restricted,
     restricted_hosts,
 )
@@ -78,7 +77,7 @@ def translate_routes(
     ]
     public_ports = find_public_ports(services, routes, host_index, memo)
     timeouts = longest_timeouts(http_routes, memo)
-    http_documents: dict[Rank, HttpRouteResource] = {**virtual_services, **route_documents}
+    http_documents = {route.key: route for route in routes if not isinstance(route, TCPRoute | TLSRoute)}
     listeners = listeners_if_restricted(gateways)
     restricted = restricted_hosts(listeners, http_documents, host_index, memo)
     closed = find_closed_ports(

@@ -234,3 +234,12 @@ def test_a_restricted_listener_of_a_connection_route_is_reported(protocol: str, 
     }[protocol]
     assert causes(plain) == []
     assert causes(restricted) == [("gateway-restriction", f"spec.listeners[0]{field}")]
+
+
+def test_a_gateway_api_route_hides_no_restriction_of_a_virtual_service() -> None:
+    (other,), _ = load_documents(
+        "---\n{apiVersion: gateway.networking.k8s.io/v1, kind: HTTPRoute,"
+        " metadata: {namespace: shop, name: b}, spec: {parentRefs: [{name: b}], hostnames: [b.test]}}"
+    )
+    found = closed(gateway("tls: {mode: ISTIO_MUTUAL}"), routes(), other)
+    assert found == [("gateway-restriction", "spec.servers[0].tls.mode")]
