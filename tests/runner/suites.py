@@ -13,7 +13,9 @@ from pathlib import Path
 from tests.runner.run import Job, Suite
 
 _CACHE = Path(__file__).parents[2] / ".cache"
-_UPGRADES = ["tests/upgrade/test_rolling_upgrade.py", "tests/upgrade/test_single_active.py"]
+_UPGRADES = [
+    f"tests/upgrade/test_{name}.py" for name in ("rolling_upgrade", "safe_defaults", "single_active")
+]
 _PARALLEL = 5
 """Tests of real processes wait for about two thirds of their time."""
 

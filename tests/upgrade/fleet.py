@@ -172,6 +172,12 @@ class Fleet:
         await self.gtm(old, "apply", "-f", "-", "--reason", "edit a zone", stdin=zone_manifest("192.0.2.2"))
         await self.settle()
 
+    def export(self, site: str, *services: dict) -> None:
+        """Add services to a cluster's static source."""
+        file = self.root / "config" / f"services-{site}.yaml"
+        content = {"services": [*yaml.safe_load(file.read_text())["services"], *services]}
+        replace_file(file, yaml.safe_dump(content).encode(), 0o644)
+
     async def open_database(self, name: str, endpoints: dict[str, tuple[str, int]], **fields: object) -> int:
         """Use the old CLI to open a single-active service in eu, and return the gateways' port."""
         metadata, port = {"namespace": "data", "name": name}, {"port": 5432, "protocol": "TCP"}
@@ -183,10 +189,8 @@ class Fleet:
         manifest = {"apiVersion": "gtm.internal/v1alpha1", "kind": "GlobalService", "metadata": metadata}
         await self.gtm(self.old, "apply", "-f", "-", stdin=json.dumps(manifest | {"spec": spec}))
         for site, (address, endpoint_port) in endpoints.items():
-            file = self.root / "config" / f"services-{site}.yaml"
             export = metadata | port | fields | {"endpoints": [{"address": address, "port": endpoint_port}]}
-            services = [*yaml.safe_load(file.read_text())["services"], export]
-            replace_file(file, yaml.safe_dump({"services": services}).encode(), 0o644)
+            self.export(site, export)
 
         async def find_missing_exports() -> list[str]:
             plan = (await self.get("manager-1", "plan"))["services"].get(f"data/{name}", {})
