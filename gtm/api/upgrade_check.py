@@ -13,7 +13,7 @@ from gtm import __version__
 from gtm.api.client import ApiClient
 from gtm.api.vm_gateways import read_vm_gateway_addresses
 from gtm.model.document import Document, GlobalService
-from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.ids import ClusterName
 from gtm.model.public_https import ListenersWithoutHttps, PublicHttps, listeners_without_https
 from gtm.model.release import release_of
 from gtm.model.report import ClusterProfile, ServiceReport
@@ -62,7 +62,7 @@ async def closed_by_upgrade(
         found += unaccepted(find_public_clusters(resources, addresses))
     affected = {service for closed in found for service in closed.services}
     services = (each for each in stored if isinstance(each, GlobalService) and each.service in affected)
-    use = GatewayUse(has_gateways=has_gateways, bypassing_services=await _bypassing(client, services))
+    use = replace(await _use_by(client, services), has_gateways=has_gateways)
     return [closed for closed in found if is_in_effect(closed, use)]
 
 
@@ -78,13 +78,14 @@ async def _listeners_without_https(
     return frozenset(listener for listener in listeners if listener[1] is not PublicHttps.ALWAYS)
 
 
-async def _bypassing(client: ApiClient, services: Iterable[GlobalService]) -> frozenset[ServiceKey]:
-    planned, bypassing = (await client.get("plan", _TIMEOUT_S))["services"], set()
+async def _use_by(client: ApiClient, services: Iterable[GlobalService]) -> GatewayUse:
+    planned, bypassing, clusters = (await client.get("plan", _TIMEOUT_S))["services"], set(), {}
     for service in (each for each in services if str(each.service) in planned):
         reports = (await client.get(f"services/{service.service}", _TIMEOUT_S))["reports"]
+        clusters[service.service] = frozenset(reports)
         if is_client_only(service.spec, msgspec.convert(reports, dict[str, ServiceReport]).values()):
             bypassing.add(service.service)
-    return frozenset(bypassing)
+    return GatewayUse(bypassing_services=frozenset(bypassing), clusters_by_service=clusters)
 
 
 async def _stored_documents(client: ApiClient) -> list[Document]:

@@ -25,7 +25,12 @@ from gtm.model.world import World
 from gtm.policy.analysis.lockouts import ResourcesKey
 from gtm.policy.closed_access.private_ranges import find_denying_clusters
 from gtm.policy.closed_access.record import INCIDENT_KIND, ClosedAccess
-from gtm.policy.closed_access.report import describe_fix, unaccepted, unaccepted_closed_access
+from gtm.policy.closed_access.report import (
+    describe_fix,
+    has_local_callers,
+    unaccepted,
+    unaccepted_closed_access,
+)
 from gtm.policy.translate.document_set import GatewayUse, build_document_set
 from gtm.routing.calls import failing_callers
 
@@ -111,7 +116,7 @@ def _denied(world: World, plan: RoutingPlan) -> Iterator[tuple[ClosedAccess, lis
                 for port in closed.resource.spec.ports
                 for cluster in by_port.get(port.dedicated_gateway_port, ())
             ]
-        if evidence:
+        if evidence and has_local_callers(closed, world.services):
             yield closed, evidence
 
 

@@ -33,6 +33,7 @@ def gateway_use_of(world: World) -> GatewayUse:
     return GatewayUse(
         has_gateways=has_gateways,
         bypassing_services=bypassing,
+        clusters_by_service=world.services,
         listeners_without_https=listeners_without_https(world.profiles),
     )
 

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Finds the policies whose conditions on the caller deny callers at their first gateway. Pure."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import cache
 from typing import NamedTuple
@@ -11,12 +12,13 @@ from gtm.model.caller_checks import (
     at_gateway,
     for_egress,
     for_external,
+    is_any_identity,
     is_own_header,
     may_match_gateway,
 )
 from gtm.model.connection_access import connection_access
 from gtm.model.document import AuthorizationPolicy, GlobalService
-from gtm.model.ids import ServiceKey
+from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.security import (
     ALWAYS,
     NEVER,
@@ -71,12 +73,13 @@ def find_caller_rules(resources: DocumentSet) -> Iterator[ClosedAccess]:
     if not resources.policies:
         return
     index, trust = by_target(resources.policies), resources.trust
-    gateways = [
-        f"spiffe://{cluster.spec.trust_domain}/gtm/gateway/{name}"
+    gateways = {
+        f"spiffe://{cluster.spec.trust_domain}/gtm/gateway/{name}": name
         for name, cluster in resources.clusters.items()
         if cluster.spec.trust_domain
-    ]
+    }
     found: dict[tuple[str, _Closure], tuple[AuthorizationPolicy, dict[ServiceKey, None]]] = {}
+    local_clusters = defaultdict[tuple[str, _Closure], set[ClusterName | None]](set)
     sources = cache(lambda: _route_sources(resources))
     for service in resources.proxied:
         policies = [policy for policy in index.of(service) if policy.action in {"ALLOW", "DENY"}]
@@ -84,9 +87,13 @@ def find_caller_rules(resources: DocumentSet) -> Iterator[ClosedAccess]:
             # A denied call counts under the service that the caller dialled.
             dialled = dict.fromkeys([service.service, *sources().get(service.service, ())])
             for policy in policies:
-                for closure in _closures(port, policy, policies, trust, gateways, is_routed=len(dialled) > 1):
+                for closure, clusters in _closures(
+                    port, policy, policies, trust, gateways, is_routed=len(dialled) > 1
+                ):
                     found.setdefault((str(policy.key), closure), (policy, {}))[1].update(dialled)
-    for (_, (cause, message, fix)), (policy, services) in found.items():
+                    local_clusters[str(policy.key), closure].update(clusters)
+    for key, (policy, services) in found.items():
+        (cause, message, fix), local = key[1], local_clusters[key]
         yield ClosedAccess(
             cause=cause,
             resource=policy,
@@ -94,6 +101,7 @@ def find_caller_rules(resources: DocumentSet) -> Iterator[ClosedAccess]:
             message=message,
             fix=fix,
             services=tuple(services),
+            local_clusters=frozenset(() if None in local else filter(None, local)),
         )
 
 
@@ -124,11 +132,14 @@ def _closures(
     policy: AuthorizationPolicy,
     policies: Sequence[AuthorizationPolicy],
     trust: WorkloadTrust | None,
-    gateways: Sequence[str],
+    gateways: Mapping[str, ClusterName],
     *,
     is_routed: bool,
-) -> Iterator[_Closure]:
-    """Compare the first gateway's decision with one that resolves the policy's checks for the caller."""
+) -> Iterator[tuple[_Closure, list[ClusterName | None]]]:
+    """Compare the first gateway's decision with one that resolves the policy's checks for the caller.
+
+    Each closure comes with the clusters whose own endpoints lose callers, or None for any endpoints.
+    """
     is_http = port.spec.ports[0].is_http
 
     def translate(selected: Sequence[AuthorizationPolicy]) -> ServiceSecurity:
@@ -139,18 +150,22 @@ def _closures(
     others = translate([other for other in policies if other != policy and other.action == "ALLOW"])
     rest = others.allow or () if own.allow is not None else ()
 
-    def denies_more(bind: Callable[[ServiceSecurity], ServiceSecurity], lenient: ServiceSecurity) -> bool:
+    def stricter_gateways(
+        bind: Callable[[ServiceSecurity], ServiceSecurity], lenient: ServiceSecurity
+    ) -> list[str]:
         actual, upper = (
             bind(replace(each, allow=(*each.allow, *rest)) if each.allow else each) for each in (own, lenient)
         )
         # Without Clusters, a policy that names any gateway is taken to name them all.
         named = [check.match_value for check in checks_of(actual) if names_gateway(check)]
-        return any(
-            not _implies(_at(upper, gateway), _at(actual, gateway)) for gateway in gateways or named or [""]
-        )
+        return [
+            each for each in gateways or named or [""] if not _implies(_at(upper, each), _at(actual, each))
+        ]
 
-    if port.spec.hosts and denies_more(for_external, replace_checks(own.for_clients(), _without_own_header)):
-        yield _CLIENTS
+    if port.spec.hosts and stricter_gateways(
+        for_external, replace_checks(own.for_clients(), _without_own_header)
+    ):
+        yield _CLIENTS, [None]
     # A public TCP port checks local callers like external ones, unless they come through another port.
     has_local_callers = is_routed or not (port.spec.hosts and port.spec.ports[0].protocol == "TCP")
     needs_identity = not is_http and connection_access(translate(policies), trust) is not None
@@ -167,8 +182,14 @@ def _closures(
     lenient = replace_checks(
         own, lambda check, helps: (ALWAYS if helps else NEVER) if closure_of(check) else check
     )
-    if has_local_callers and denies_more(lambda security: for_egress(security, trust), lenient):
-        yield from dict.fromkeys(filter(None, map(closure_of, checks_of(own))))
+    if has_local_callers and (stricter := stricter_gateways(lambda each: for_egress(each, trust), lenient)):
+        closures = {check: closure for check in checks_of(own) if (closure := closure_of(check))}
+        # Another cluster's ingress listener denies the same callers for a named identity.
+        is_local = all(
+            each.attribute is RequestAttribute.IDENTITY and not is_any_identity(each) for each in closures
+        )
+        clusters = [gateways.get(gateway) if is_local else None for gateway in stricter]
+        yield from ((closure, clusters) for closure in dict.fromkeys(closures.values()))
 
 
 def _without_own_header(check: AttributeMatch, _: bool) -> AccessCondition:

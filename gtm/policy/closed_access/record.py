@@ -25,6 +25,8 @@ class ClosedAccess:
     """The services under whose names the gateways count the denied calls."""
     clusters: tuple[ClusterName, ...] = ()
     """The clusters whose gateways deny the calls, unless all may."""
+    local_clusters: frozenset[ClusterName] = frozenset()
+    """If set, callers lose access only if one of these clusters runs the service."""
 
     @property
     def incident_id(self) -> str:

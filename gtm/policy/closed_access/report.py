@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reports the closed access that no resource's author has accepted. Pure."""
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Mapping
 
+from gtm.model.ids import ClusterName, ServiceKey
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.closed_access.table import find_closed_access
 from gtm.policy.finding import Finding, Severity, finding_on
@@ -21,7 +22,19 @@ def unaccepted_closed_access(resources: DocumentSet) -> Iterator[ClosedAccess]:
 def is_in_effect(closed: ClosedAccess, use: GatewayUse) -> bool:
     """Return False if gtm's gateways get none of the calls, so that they deny nobody."""
     is_bypassed = bool(closed.services) and use.bypassing_services.issuperset(closed.services)
-    return closed.cause in _CAUSES_WITHOUT_GATEWAYS or (use.has_gateways and not is_bypassed)
+    return closed.cause in _CAUSES_WITHOUT_GATEWAYS or (
+        use.has_gateways and not is_bypassed and has_local_callers(closed, use.clusters_by_service)
+    )
+
+
+def has_local_callers(
+    closed: ClosedAccess, clusters_by_service: Mapping[ServiceKey, Collection[ClusterName]]
+) -> bool:
+    """Return False if the closure needs endpoints in certain clusters, and its services run elsewhere."""
+    return not closed.local_clusters or any(
+        not clusters or not closed.local_clusters.isdisjoint(clusters)
+        for clusters in map(clusters_by_service.get, closed.services)
+    )
 
 
 def unaccepted(found: Iterable[ClosedAccess]) -> Iterator[ClosedAccess]:

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Groups all resources by kind, as the input of the analysis rules."""
 
-from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Collection, Mapping, Sequence
+from dataclasses import dataclass, field
 
 from gtm.model.document import (
     AuthorizationPolicy,
@@ -51,6 +51,8 @@ class GatewayUse:
     has_gateways: bool = True
     bypassing_services: frozenset[ServiceKey] = frozenset()
     """The services that only targets or another controller's ingress serve."""
+    clusters_by_service: Mapping[ServiceKey, Collection[ClusterName]] = field(default_factory=dict)
+    """The clusters that run each service. A service without an entry may run anywhere."""
     listeners_without_https: ListenersWithoutHttps = frozenset()
 
 

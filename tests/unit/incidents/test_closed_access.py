@@ -5,6 +5,7 @@ from pathlib import Path
 
 import pytest
 
+from gtm.control.writes.findings import gateway_use_of
 from gtm.incidents import _closed_access
 from gtm.incidents._closed_access import DENIALS_BY_CAUSE
 from gtm.incidents.compute import compute_incidents
@@ -14,6 +15,7 @@ from gtm.model.denials import Denial
 from gtm.model.ids import ServiceKey
 from gtm.model.report import GatewayStatus
 from gtm.model.signals import RESPONSES_SHARD, ResponseSample, SignalReport
+from gtm.policy.analysis.rules import analyze
 from gtm.routing.simulation.scenarios import settle_and_plan
 from gtm.store import keys
 from gtm.store.fold import restore_world
@@ -23,11 +25,13 @@ from tests.support.closed_access import (
     REJECTED_WHEN_NEW,
     accepted,
     cluster,
+    edited,
     public_service,
     text_of,
 )
 from tests.support.fleet_records import report
 from tests.support.lockouts import with_manifests
+from tests.support.pki import cluster_trust_domain
 from tests.unit.routing import worlds
 
 CLUSTERS = ("eu", "us", "ap")
@@ -180,3 +184,29 @@ def test_the_manual_lists_every_cause():
     section = page.partition("## Closed access")[2].partition("\n## ")[0]
     documented = {line.split("`")[1] for line in section.splitlines() if line.startswith("| `")}
     assert documented == {*CASES, *REJECTED_WHEN_NEW, "unlisted-ports"} >= DENIALS_BY_CAUSE.keys()
+
+
+@pytest.mark.parametrize(
+    ("source", "runs_in", "is_reported"),
+    [
+        ({"namespaces": ["billing"]}, ("eu", "us"), False),
+        ({"namespaces": ["billing"]}, ("eu", "ap"), True),
+        ({"principals": ["*"]}, ("eu", "us"), True),
+    ],
+)
+def test_a_policy_may_leave_out_the_gateway_of_a_cluster_without_endpoints(source, runs_in, is_reported):
+    """That cluster's callers have always passed an ingress listener, where only `*` admitted them."""
+    gateways = {"principals": [f"{cluster_trust_domain(name)}/gtm/gateway/{name}" for name in ("eu", "us")]}
+    case = CASES["caller-identity"]
+    policy = edited(case.affected, rules=[{"from": [{"source": each}]} for each in (source, gateways)])
+    world = stored(
+        worlds.world(healthy=dict.fromkeys(CLUSTERS, 10)), *map(cluster, CLUSTERS), *case.others, policy
+    )
+    key = ServiceKey.parse("identity/web")
+    world = restore_world(world, {keys.service_report(name, key): report(name, 10, 10) for name in runs_in})
+
+    assert (
+        bool(naming(denying(world, Denial.POLICY, "identity/web", at="ap"), "caller-identity")) == is_reported
+    )
+    findings = analyze(list(world.documents.values()), world.created, gateway_use_of(world))
+    assert any("accept-closed: caller-identity" in finding.hint for finding in findings) == is_reported
