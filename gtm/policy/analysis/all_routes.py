@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Translates all routes as the gateways get them, for the rules that ask what is public. Pure."""
 
-from gtm.model.document.index import key_by_rank
 from gtm.policy.analysis.virtual_service import build_analysis_host_index
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.translate.document_set import DocumentSet
@@ -17,9 +16,10 @@ def translate_all_routes(resources: DocumentSet) -> TranslatedRoutes:
     host_index = build_analysis_host_index(
         list(services.values()), resources.destination_rules, resources.gateways, (), resources.grants
     )
+    # The translation merges both kinds by rank, so a position alone would not be unique.
     return translate_routes(
-        key_by_rank(resources.virtual_services),
-        key_by_rank(resources.gateway_routes),
+        {(position, route.key): route for position, route in enumerate(resources.virtual_services)},
+        {(position, route.key): route for position, route in enumerate(resources.gateway_routes)},
         resources.connection_routes,
         services,
         host_index,
