@@ -164,6 +164,19 @@ async def test_harmless_spellings_arrive_unchanged(mesh: Mesh, call: Callable) -
                 assert (await call(side, path))[1].partition(" ")[0] == path
 
 
+async def test_a_rewrite_makes_no_dot_segment_in_either_cluster(mesh: Mesh, call: Callable) -> None:
+    rewrite = REWRITE.replace(
+        "{prefix: /old/}}], rewrite: {uri: /}", "{prefix: /old}}], rewrite: {uri: /new/}"
+    )
+    for serving in ("us", "eu"):
+        mesh.route("shop/web", route("eu", {serving: 100}), route("us", {"us": 100}))
+        await hold(mesh, policy_document(rewrite))
+        for side in ("public", "egress"):
+            for path in ("/old../admin", "/old%2e%2e/admin", "/old./a", "/old..?a=b"):
+                assert (await call(side, path))[0] == 403, path
+            assert (await call(side, "/old..a"))[1].partition(" ")[0] == "/new/..a"
+
+
 async def test_a_condition_on_the_path_header_is_a_path_rule(mesh: Mesh, call: Callable) -> None:
     await hold(mesh, access("[{when: [{key: 'request.headers[:path]', values: [/admin*]}]}]", "DENY"))
     paths = ("/a%2fb", "/admin", "//admin", "/a/..%2fadmin", "//admin?a=b")

@@ -6,7 +6,8 @@ Cluster weights and priorities are in the load assignment, not in routes. gtm.xd
 adds the settings of HTTP filters.
 """
 
-from collections.abc import Iterable
+import re
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 
 from envoy.config.core.v3 import base_pb2
@@ -48,7 +49,7 @@ from gtm.xds.resources.route.domain_matchers import AuthorityMatchers, select_do
 from gtm.xds.resources.route.restricted_hosts import restrict_clients
 
 _HOSTS_FIELD = route_pb2.RouteConfiguration.VIRTUAL_HOSTS_FIELD_NUMBER
-_NOT_FOUND = 404
+_FORBIDDEN, _NOT_FOUND = 403, 404
 _MISDIRECTED = 421
 _DEFAULT_RULE = HttpRoutingRule(name="")
 """The default rule, which routes every request to the service itself."""
@@ -425,10 +426,25 @@ def _add_rule_routes(
         if rule.session is not None:
             session_persistence.start_sessions(template, rule.session)
         common_fields = _apply_rule(template, rule, match, hooks).SerializeToString()
+        host.routes.extend(_dot_segment_guards(template))
         for name, retry_fields in retry_policy.outbound_retry_routes(timeouts, rule, match):
             route = host.routes.add()
             route.MergeFromString(common_fields + retry_fields)
             route.name = "/".join(filter(None, (rule.name, name)))
+
+
+def _dot_segment_guards(route: route_components_pb2.Route) -> Iterator[route_components_pb2.Route]:
+    """Reject a path such as `/old../a` if its rewrite would be `/new/../a`.
+
+    Another cluster's gateway would resolve the segment, so a failover would change the request.
+    """
+    prefix = route.match.prefix
+    if route.route.prefix_rewrite.endswith("/") and re.fullmatch(r"[^?#]*[^?#/]", prefix):
+        for dots in (".", ".."):
+            guard = _direct_response("dot-segment", _FORBIDDEN, "the path has a dot segment\n")
+            guard.match.CopyFrom(route.match)
+            guard.match.path_separated_prefix = prefix + dots
+            yield guard
 
 
 def _apply_rule(
