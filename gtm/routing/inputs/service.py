@@ -223,12 +223,7 @@ def service_inputs_of(
         active_record=active,
         bound_to=bound_to,
         is_active_record_current=active is None or world.lineage.has_all_writes_of(active.lineage_id),
-        active_overrides={
-            name: resolve_overrides(overrides[name], service_name, world.clock)
-            if name in overrides
-            else NO_OVERRIDES
-            for name in cluster_names
-        },
+        active_overrides=_active_overrides(overrides, cluster_names, service_name, world.clock),
         overrides_by_id={
             override_id: override
             for name in clusters_and_addresses
@@ -237,6 +232,15 @@ def service_inputs_of(
         },
         has_recorded_disruption=_records_disruption(ledger),
     )
+
+
+def _active_overrides(
+    overrides: StoredOverridesByCluster, cluster_names: tuple[str, ...], service_name: str, now: float
+) -> dict[str, ActiveOverrides]:
+    return {
+        name: resolve_overrides(overrides[name], service_name, now) if name in overrides else NO_OVERRIDES
+        for name in cluster_names
+    }
 
 
 def _records_disruption(ledger: ServiceLedger) -> bool:
