@@ -48,6 +48,8 @@ DENIALS_BY_CAUSE: Mapping[str, Sequence[Denial]] = {
     "caller-gateway": _BY_POLICY,
     "client-gateway": _BY_POLICY,
     "gateway-claims": (Denial.POLICY,),
+    "service-claims": (Denial.POLICY,),
+    "gateway-connections": (Denial.CLOSED,),
     "unmet-tls": (Denial.UNREACHABLE,),
     "wildcard-tls": (Denial.UNREACHABLE,),
     "residency": (Denial.UNREACHABLE,),

@@ -108,12 +108,7 @@ async def old(running):
     return running
 
 
-def fixes_of(cause):
-    """The finder of `client-gateway` does not compare hosts, so its fix also needs the annotation."""
-    return [accepted(fix, cause) if cause == "client-gateway" else fix for fix in CASES[cause].fixes]
-
-
-FIXES = [fix for cause in sorted(CASES, reverse=True) for fix in fixes_of(cause)]
+FIXES = [fix for cause in sorted(CASES, reverse=True) for fix in CASES[cause].fixes]
 
 
 async def test_analyze_names_each_resource_until_the_old_release_has_its_fix(old):
@@ -233,7 +228,7 @@ async def test_an_upgrade_stops_until_each_cause_is_fixed_annotated_or_accepted(
         assert all(f"--accept {cause}" in text and CASES[cause].name in text for cause in causes)
     assert (await upgrade(version=__version__))[0] == "changes begin"
 
-    fixed = [fix for cause in causes[2:] if cause != "missing-gateway" for fix in fixes_of(cause)]
+    fixed = [fix for cause in causes[2:] if cause != "missing-gateway" for fix in CASES[cause].fixes]
     await old.apply(accepted(CASES[causes[1]].affected, causes[1]), *reversed(fixed))
     code, text = await upgrade(f"--accept={causes[0]}")
     assert (code, re.findall(r"--accept ([\w-]+)", text)) == (1, ["missing-gateway"])

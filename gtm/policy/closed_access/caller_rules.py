@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Finds the policies whose conditions on the caller deny callers at their first gateway. Pure."""
 
+import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
@@ -162,9 +163,8 @@ def _closures(
             each for each in gateways or named or [""] if not _implies(_at(upper, each), _at(actual, each))
         ]
 
-    if port.spec.hosts and stricter_gateways(
-        for_external, replace_checks(own.for_clients(), _without_own_header)
-    ):
+    as_written = replace_checks(own.for_clients(), _without_own_header)
+    if port.spec.hosts and stricter_gateways(lambda each: _for_public_hosts(each, port), as_written):
         yield _CLIENTS, [None]
     # A public TCP port checks local callers like external ones, unless they come through another port.
     has_local_callers = is_routed or not (port.spec.hosts and port.spec.ports[0].protocol == "TCP")
@@ -190,6 +190,19 @@ def _closures(
         )
         clusters = [gateways.get(gateway) if is_local else None for gateway in stricter]
         yield from ((closure, clusters) for closure in dict.fromkeys(closures.values()))
+
+
+def _for_public_hosts(security: ServiceSecurity, service: GlobalService) -> ServiceSecurity:
+    """Return the policies for external clients, who cannot call a service's internal hosts."""
+
+    def bind(check: AttributeMatch, _: bool) -> AccessCondition:
+        if check.header_or_claim_path != (":authority",) or check.match_type != "regex":
+            return check
+        matches = re.compile(check.match_value).fullmatch
+        is_internal = any(map(matches, service.inner_hosts)) and not any(map(matches, service.spec.hosts))
+        return NEVER if is_internal else check
+
+    return replace_checks(for_external(security), bind)
 
 
 def _without_own_header(check: AttributeMatch, _: bool) -> AccessCondition:

@@ -334,8 +334,6 @@ async def test_an_admitted_client_fails_over_from_a_cluster_without_endpoints(ga
         gateways.mesh.publish(routes=routes)
 
 
-
-
 async def test_a_strict_port_is_closed_without_a_certificate_wherever_it_routes(gateways, tmp_path):
     ca = Authority.create(tmp_path / "ca", MESH)
     spec = {"selector": {"matchLabels": {"app": "old"}}, "mtls": {"mode": "STRICT"}}
