@@ -117,13 +117,12 @@ class FaultInjector:
     def _prepare_at_gateways(
         self, fault_description: str, runtime_settings: Mapping[str, float]
     ) -> PreparedFault:
-        unsupported = sorted(
-            node_id for gateway in self._gateways.values() for node_id in gateway.without_fault_injection
-        )
-        if unsupported or not self._gateways:
-            names = ", ".join(unsupported) or "no gateway of this agent"
+        if not self._gateways:
+            raise OrderRejected("this agent serves no gateway, so it cannot inject faults")
+        if too_old := sorted(name for name, each in self._gateways.items() if each.status.old_bootstrap):
             raise OrderRejected(
-                f"{names}: cannot inject faults; regenerate the bootstrap with `gtm xds bootstrap`"
+                f"{', '.join(too_old)}: the bootstrap is older than the minimum version, so it may ignore "
+                "injected faults; regenerate it with `gtm xds bootstrap`"
             )
         key = id(runtime_settings)
 

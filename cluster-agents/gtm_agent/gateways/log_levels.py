@@ -20,7 +20,6 @@ from gtm.model.log_levels import EnvoyLogLevels, GatewayLogLevels, LogOverride
 from gtm.store import keys
 from gtm.store.protocol import Entry, Listing, Store, StoreKeyChange
 from gtm.xds.gateway.log_control import (
-    LOG_CONTROL,
     METHOD,
     SERVICE,
     log_level_poll_reply,
@@ -33,10 +32,6 @@ _log = structlog.get_logger()
 
 _PublishToEtcd = Callable[[str, bytes], None]
 _POLL_TIMEOUT_S = 10.0
-_OLD_BOOTSTRAP = EnvoyLogLevels(
-    error="its bootstrap has no log control; regenerate it with `gtm xds bootstrap`, or upgrade the Helm "
-    "chart, and restart Envoy"
-)
 _SILENT = EnvoyLogLevels(
     error=f"it did not report its log levels within {_POLL_TIMEOUT_S:g} s; check Envoy's log and its CPU"
 )
@@ -139,10 +134,8 @@ class LogLevelService:
 
     def _reported_levels(self, gateway_name: str) -> dict[str, EnvoyLogLevels]:
         reported = self._gateways[gateway_name].levels_by_node_id
-        return {
-            node_id: reported.get(node_id, _SILENT if LOG_CONTROL in extensions else _OLD_BOOTSTRAP)
-            for node_id, extensions in sorted(self._replicas[gateway_name].extensions.items())
-        }
+        node_ids = sorted(self._replicas[gateway_name].extensions)
+        return {node_id: reported.get(node_id, _SILENT) for node_id in node_ids}
 
     async def _poll(self, envoy_poll_bytes: bytes, context: grpc.aio.ServicerContext) -> bytes:
         try:

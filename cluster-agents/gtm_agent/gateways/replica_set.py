@@ -6,7 +6,7 @@ Each replica has its own session (gtm_agent.gateways.session), so a slow or NACK
 
 import operator
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial, reduce
 
 import msgspec
@@ -18,7 +18,7 @@ from gtm.xds.gateway.drill_faults import FaultRuntimeValues
 from gtm.xds.nack.recovery import NackRecoveryState
 from gtm.xds.pipeline import add_runtime_layer
 from gtm.xds.protocol.client_status import ClientStatus
-from gtm.xds.resource import LISTENER, RUNTIME, XdsSnapshot
+from gtm.xds.resource import XdsSnapshot
 from gtm.xds.server.load_reports import GatewayLoad
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm_agent.gateways.denials import services_by_denial
@@ -49,7 +49,6 @@ class GatewayReplicas:
         self._pending_extensions: dict[str, frozenset[str]] = {}
         self._injected_faults: FaultRuntimeValues = {}
         self._published: dict[str, XdsSnapshot] = {}
-        self._without_runtime: set[str] = set()
         self._drain_scopes: frozenset[str] = frozenset()
         self._backend_traffic: dict[str, Mapping[str, SideTraffic]] = {}
         self._sessions = {gateway_name: self._open_session(gateway_name)}
@@ -180,22 +179,8 @@ class GatewayReplicas:
             for node_id, snapshot in self._published.items():
                 self._publish(node_id, snapshot)
 
-    @property
-    def without_fault_injection(self) -> Collection[str]:
-        """Return the Envoys whose bootstrap is too old to support fault injection."""
-        return self._without_runtime & self._sessions.keys()
-
     def record_status(self, node_id: str, client_status: ClientStatus) -> None:
         """Process an Envoy's ACK, NACK, connection or disconnection."""
-        # Envoy subscribes to one type after another on every new stream, and to runtime before listeners.
-        if (
-            client_status.connected
-            and LISTENER in client_status.acked_by_type
-            and RUNTIME not in client_status.acked_by_type
-        ):
-            self._without_runtime.add(node_id)
-        else:
-            self._without_runtime.discard(node_id)
         if not client_status.connected:
             self._backend_traffic.pop(node_id, None)
         if node_id not in self._sessions:

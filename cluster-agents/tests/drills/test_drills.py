@@ -6,16 +6,24 @@ import time
 from pathlib import Path
 
 import msgspec
+import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.identity.signed_text import sign
+from gtm.model.document.drill_plan import ErrorFault
 from gtm.model.drill_order import ORDER_LIFETIME_S, PURPOSE, DrillReport, FaultOrder
 from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
 from gtm.store import keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Delete, Put
+from gtm.xds.gateway.bootstrap_markers import MARKERS
+from gtm.xds.gateway.log_control import LOG_CONTROL
+from gtm.xds.protocol.client_status import ClientStatus
+from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm_agent.drills.faults import FaultInjector
 from gtm_agent.drills.orders import DrillOrderExecutor
+from gtm_agent.drills.verify import OrderRejected
+from gtm_agent.gateways.replica_set import GatewayReplicas
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 from tests.support.pki import make_pki
 from tests.support.waiting import until_answered
@@ -61,4 +69,23 @@ async def test_frozen_reports_catch_up_when_the_fault_ends(tmp_path: Path) -> No
         (await store.list(keys.drill_report("eu"))).entries[0].value, type=DrillReport
     )
     assert report.allow == ("freeze",)
+    await store.close()
+
+
+async def test_one_replica_below_the_minimum_version_rejects_a_gateway_fault() -> None:
+    store, registry = MemoryStore(), CollectorRegistry()
+    heartbeat = HeartbeatLease("eu", store, 15, registry)
+    publisher = ReportPublisher("eu", store, heartbeat, registry)
+    gateway = GatewayReplicas("gw", SnapshotCache(), lambda: None)
+    injector = FaultInjector(heartbeat, publisher, {"gw": gateway}, None, [], dict)
+    fault = ErrorFault(fault="error", cluster="eu")
+
+    gateway.set_extensions("gw.current", MARKERS)
+    gateway.record_status("gw.current", ClientStatus(connected=True))
+    assert (await injector.prepare(fault, (), is_resumed=False)).description.endswith("at gw")
+
+    gateway.set_extensions("gw.old", MARKERS - {LOG_CONTROL})
+    gateway.record_status("gw.old", ClientStatus(connected=True))
+    with pytest.raises(OrderRejected, match="gw: the bootstrap is older than the minimum version"):
+        await injector.prepare(fault, (), is_resumed=False)
     await store.close()

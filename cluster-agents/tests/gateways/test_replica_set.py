@@ -14,7 +14,7 @@ from gtm.xds.gateway.localize import (
 )
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.protocol.subscription import XdsNack
-from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, RUNTIME, XdsSnapshot, make_snapshot
+from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot, make_snapshot
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.gateways.replica_set import GatewayReplicas, gateway_of
@@ -158,20 +158,6 @@ async def test_remaining_traffic_is_reported_during_a_drain_once_all_replicas_ha
         "ingress": some,
         "public": SideTraffic(connections=4, streams=2, requests_per_second=5.0),
     }
-
-
-async def test_an_envoy_that_is_still_subscribing_is_not_taken_for_one_without_fault_injection(
-    stage: Stage,
-) -> None:
-    def lacks_fault_injection(*subscribed: str) -> bool:
-        status = ClientStatus(connected=True, acked_by_type={type_url: {} for type_url in subscribed})
-        stage.gateway.record_status("eu-gw", status)
-        return "eu-gw" in stage.gateway.without_fault_injection
-
-    assert not lacks_fault_injection()
-    assert not lacks_fault_injection(CLUSTER)
-    assert not lacks_fault_injection(RUNTIME, *TYPES)
-    assert lacks_fault_injection(*TYPES)
 
 
 async def test_the_status_has_the_most_workers_of_a_connected_replica() -> None:

@@ -42,7 +42,7 @@ def extensions(*, load_reports):
 
 
 @pytest.mark.parametrize(
-    "older", [BUILT_IN, extensions(load_reports=False)], ids=["0.1.0", "no-load-reports"]
+    "older", [BUILT_IN, extensions(load_reports=False)], ids=["no-markers", "no-load-reports"]
 )
 async def test_one_envoy_without_signals_means_no_data(older):
     gateway, store = GatewayReplicas("gw", SnapshotCache(), lambda: None), CountingStore()

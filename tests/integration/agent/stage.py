@@ -2,7 +2,6 @@
 """A stage for one agent: etcd, a small manager in the test's process, agent and Envoy as processes."""
 
 import asyncio
-import json
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import AsyncExitStack, asynccontextmanager
@@ -217,11 +216,9 @@ class Stage:
         replica: str = "",
         spire: SpireAgentSocket | None = None,
         gateway: str = GATEWAY,
-        *,
-        old: bool = False,
     ) -> AsyncIterator[Envoy]:
         """The gateway's Envoy, or a further one that shares its ports; its identity comes from files unless
-        `spire` gives it. With `old`, its bootstrap lacks log control."""
+        `spire` gives it."""
         admin = f"127.0.0.1:{free_port()}" if replica else self.admin
         identity, domain = self.pki.agent_folder("eu") / "gateway", cluster_trust_domain("eu")
         secrets = self.folder / f"secrets{replica}"
@@ -241,11 +238,6 @@ class Stage:
             send_load_reports=REPORTS_LOAD,
             public_sds_socket=self.public_sds,
         )
-        if old:
-            document = json.loads(bootstrap)
-            del document["node"]["extensions"], document["static_resources"]["listeners"]
-            del document["static_resources"]["clusters"][-2:]
-            bootstrap = json.dumps(document)
         envoy = await Envoy.start(self.folder / f"envoy{replica}", bootstrap, admin)
         try:
             yield envoy

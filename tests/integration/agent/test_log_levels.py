@@ -21,16 +21,14 @@ async def logging(eu, query=""):
         return await response.text()
 
 
-async def test_an_old_bootstrap_is_reported_and_an_override_ends_with_the_agent(tmp_path):
+async def test_an_override_is_reported_and_ends_with_the_agent(tmp_path):
     async with (
         stage(tmp_path) as eu,
         eu.manager() as manager,
         eu.agent() as agent,
         eu.envoy() as envoy,
-        eu.envoy("old", old=True) as old,
     ):
-        for each in (envoy, old):
-            await each.wait_listening("egress")
+        await envoy.wait_listening("egress")
         original = await logging(eu, "?dns=error")  # the operator's own setting
         override = LogOverride(levels={"*": "off", "jwt": "debug"}, for_s=600, until_s=time.time() + 600)
         put = Put(keys.log_override("eu", GATEWAY), msgspec.json.encode(override))
@@ -41,7 +39,6 @@ async def test_an_old_bootstrap_is_reported_and_an_override_ends_with_the_agent(
 
         await eu.until(report, "the agent responds")
         replicas = msgspec.json.decode((await report()).value, type=GatewayLogLevels).replicas
-        assert "regenerate it with `gtm xds bootstrap`" in replicas[f"{GATEWAY}.old"].error
         assert {name: level for name, level in replicas[GATEWAY].levels.items() if level != "off"} == {
             "jwt": "debug"
         }
