@@ -152,11 +152,8 @@ def status_lines(status: Row) -> dict[str, str]:
     etcd = {"etcd": "ok" if status["etcd_connected"] else "unreachable"}
     if (status.get("etcd_database") or {}).get("nospace"):
         etcd = {"etcd": "full"}
-    alarms = {f"! {alarm}": "" for alarm in status["alarms"]}
-    if status.get("incidents"):
-        alarms = {
-            f"! {row['id']}": alarm for row, alarm in zip(status["incidents"], status["alarms"], strict=True)
-        }
+    incidents = zip(status.get("incidents", ()), status["alarms"], strict=True)
+    alarms = {f"! {row['id']}": alarm for row, alarm in incidents}
     rollouts = [row for row in status.get("activity", ()) if row["kind"] == "rollout"]
     activity = {f"rollout of {row['services'][0]}": row["summary"] for row in rollouts}
     for row in status.get("single_active", ()):

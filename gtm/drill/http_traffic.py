@@ -56,12 +56,12 @@ class HttpProbeTraffic:
         self._probes = tuple(probes)
         self._plan = plan or DrillClientPlan(
             probes=tuple(DrillProbePlan(probe=probe.name) for probe in probes),
-            requests_per_second=min(MAX_REQUESTS_PER_S, len(probes) / REQUEST_INTERVAL_S),
+            requests_per_second=min(
+                MAX_REQUESTS_PER_S, len(probes) / REQUEST_INTERVAL_S, wanted_request_rate(requests_per_second)
+            ),
         )
         self._allowed_networks = allowed_networks
         self._secrets_dir = secrets_dir
-        # A 0.6.0 manager plans a higher rate.
-        self._max_rate = min(self._plan.requests_per_second, wanted_request_rate(requests_per_second))
         self._groups: list[ProbeClients] = []
 
     @classmethod
@@ -90,7 +90,7 @@ class HttpProbeTraffic:
             self._allowed_networks,
             self._plan.clusters,
             self._secrets_dir,
-            self._max_rate or MAX_REQUESTS_PER_S,
+            self._plan.requests_per_second or MAX_REQUESTS_PER_S,
         ) as network:
             self._network = network
             self._survivor_check = SurvivorCheck(network)
@@ -185,14 +185,13 @@ class HttpProbeTraffic:
             async with asyncio.TaskGroup() as tasks:
                 tasks.create_task(self._repeat(requests, self.requests_per_second()))
                 if askers:
-                    limit = self._plan.queries_per_second or self._plan.requests_per_second
-                    query_rate = min(limit, max(_MIN_QUERIES_PER_S, len(askers)))
+                    query_rate = min(self._plan.queries_per_second, max(_MIN_QUERIES_PER_S, len(askers)))
                     tasks.create_task(self._repeat(queries, query_rate))
 
     def requests_per_second(self) -> float:
         """Return the rate of all chosen clients together."""
         client_count = sum(len(group.clients) for group in self._groups)
-        return min(self._max_rate, max(1, client_count) / REQUEST_INTERVAL_S)
+        return min(self._plan.requests_per_second, max(1, client_count) / REQUEST_INTERVAL_S)
 
     async def _repeat(self, sends: Iterable[_Send], per_second: float) -> None:
         """Start the sends on schedule, so that a site that hangs gets its full share of the samples."""

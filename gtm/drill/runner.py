@@ -241,7 +241,7 @@ class Runner:
         if rejection := self._traffic.rate_limit_rejection():
             raise DrillEnded(Outcome.REFUSED, rejection)
         shares = await self._control.targets()
-        if rejections := unmeasurable_expectations(drill.spec, drill.state, self._traffic.samples(), shares):
+        if rejections := unmeasurable_expectations(drill.spec, drill.state, self._traffic.samples()):
             raise DrillEnded(Outcome.REFUSED, "; ".join(rejections))
         return shares
 

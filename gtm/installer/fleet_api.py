@@ -201,7 +201,7 @@ class FleetApi:
     async def check_removal(self, cluster_name: str, *, force: bool, wait: bool = True) -> None:
         """Raise GuardRefused while a single-active record names the cluster, or its overrides are locked.
 
-        Without `wait`, an unreachable or older manager is no error, because the run may be its repair.
+        Without `wait`, a failed request is no error, because the run may be the managers' repair.
         """
 
         async def check(client: ApiClient) -> None:
@@ -260,11 +260,7 @@ async def _status(client: ApiClient) -> FleetIncidentStatus:
 
 async def _forget(client: ApiClient, cluster_name: str, *, force: bool, dry_run: bool) -> None:
     body = {"reason": _REASON, "force": force, "dry_run": dry_run}
-    try:
-        await client.post(f"clusters/{cluster_name}/forget", body)
-    except ConfigError as error:
-        fix = "If the managers are older than 0.8, upgrade them before you remove a cluster."
-        raise ConfigError([*error.faults, fix]) from None
+    await client.post(f"clusters/{cluster_name}/forget", body)
 
 
 def _drain_request(cluster_name: str) -> dict[str, object]:

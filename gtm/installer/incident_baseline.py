@@ -5,7 +5,6 @@ from collections.abc import Collection, Iterable
 
 import msgspec
 
-from gtm.model.ids import PlanTime, Sentence
 from gtm.model.incident import Incident
 from gtm.policy.closed_access.record import INCIDENT_KIND
 
@@ -30,9 +29,6 @@ _UNRELATED_KINDS = frozenset(
 class FleetIncidentStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of a status response that an upgrade reads."""
 
-    plan_time: PlanTime
-    alarms: tuple[Sentence, ...]
-    """The text of each active alert."""
     incidents: tuple[Incident, ...]
 
 

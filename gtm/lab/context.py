@@ -52,8 +52,6 @@ class LabContext(msgspec.Struct, frozen=True):
     def member_at(self, site: str) -> LabMember:
         """Raises ConfigError if the lab has no such site."""
         members = {member.site: member for member in self.etcd}
-        if not members:
-            raise ConfigError(["an older release started this lab; run `gtm lab down` and `gtm lab up`"])
         if site not in members:
             raise ConfigError([f"{site}: the lab has no such site (known: {', '.join(members)})"])
         return members[site]

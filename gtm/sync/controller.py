@@ -35,7 +35,6 @@ from gtm.sync.reconcile import (
     JsonObject,
     ObjectSyncResult,
     SyncDiff,
-    asks_to_adopt,
     compute_sync_diff,
     key_of,
     source_of,
@@ -121,7 +120,6 @@ class SyncController:
         self._rejected: Mapping[DocumentKey, ObjectSyncResult] = {}
         self._kept: Mapping[DocumentKey, str] = {}
         self._notes: dict[DocumentKey, tuple[str, ...]] = {}
-        self._adopted: set[DocumentKey] = set()
         self._was_member = False
         self._recently_had_objects = False
         self._failing_since: float | None = None
@@ -219,7 +217,6 @@ class SyncController:
         context = SyncContext(
             liveness_by_cluster={row["name"]: row["liveness"] for row in cluster_statuses},
             seen_deleted={key for cache in self._caches for key in cache.deletions},
-            already_adopted=self._adopted,
             was_member=self._was_member,
         )
         return compute_sync_diff(manifests, stored, self._source_cluster, served_kinds, context)
@@ -238,8 +235,6 @@ class SyncController:
         results = write_results | dict(diff.known_results)
         if not is_stale:
             results |= await self._undone_copies(diff)
-        adopting = {key_of(manifest) for _, manifest in objects if asks_to_adopt(manifest)}
-        self._adopted = adopting & (self._adopted | written.keys())
         self._log_rejected({key: result for key, result in results.items() if result != IN_EFFECT})
         results = self._with_notes(results)
         self._log_kept(diff.kept)

@@ -22,8 +22,6 @@ class SyncContext:
     liveness_by_cluster: Mapping[str, str | None] = field(default_factory=dict)
     seen_deleted: Collection[DocumentKey] = ()
     """The objects for which a watch delivered a delete event."""
-    already_adopted: Collection[DocumentKey] = ()
-    """The objects whose adopt annotation has taken effect."""
     was_member: bool = False
     """Whether this process has seen its cluster among the fleet's members."""
 

@@ -241,10 +241,7 @@ class _Comparison:
         """Return whether an object may replace a resource that has no record of copies."""
         if not source_of(stored):
             return copy.adopts or desired["spec"] == stored["spec"]
-        # A sync process of 0.3.0 adopts again after every change, so this one must yield.
-        return source_of(stored) in (self._cluster, RESTORED) or (
-            copy.adopts and key not in self._context.already_adopted
-        )
+        return source_of(stored) in (self._cluster, RESTORED) or copy.adopts
 
     def add_missing_object(self, key: DocumentKey, stored: JsonObject) -> None:
         copy = self._recorded.get(key)

@@ -174,7 +174,7 @@ def test_without_etcd_only_an_agent_that_is_not_heard_counts_as_silent(heard, le
 
 
 def stops_upgrade(*incidents):
-    status = FleetIncidentStatus(plan_time=0, alarms=(), incidents=incidents)
+    status = FleetIncidentStatus(incidents=incidents)
     return bool(new_incident_summaries(status, PreUpgradeIncidents()))
 
 

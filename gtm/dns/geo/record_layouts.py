@@ -49,9 +49,9 @@ class GeoIpCodes(NamedTuple):
 
 
 def place_from_api(location: Mapping[str, str]) -> GeoIpCodes:
-    """Convert the response of `GET client-location`. Older managers send no area."""
+    """Convert the response of `GET client-location`."""
     subdivisions = tuple(location["subdivisions"])
-    areas = location.get("area", ""), location.get("sub_area", "")
+    areas = location["area"], location["sub_area"]
     return GeoIpCodes(location["continent"], location["country"], subdivisions, *areas)
 
 

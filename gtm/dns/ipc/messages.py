@@ -79,7 +79,7 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     """The number of denials that the signing rate limit rejected."""
     signing_fault: ErrorText = ""
     """An error message that lists the missing private keys."""
-    removed: tuple[NameAndQueryCount, ...] | None = None
-    """Each watched name and its queries since the last reply. A worker of release 0.2.0 sends None."""
+    removed: tuple[NameAndQueryCount, ...] = ()
+    """Each watched name and its queries since the last reply."""
     dropped_log_lines: int = 0
     """The number of lines of standard output and error that could not be written."""

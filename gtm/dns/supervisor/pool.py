@@ -325,7 +325,7 @@ class WorkerPool:
     def _handle_status(self, worker_index: int, status: WorkerStatus) -> WorkerCommand | None:
         """Update metrics from a worker's status, and return a command if its table is out of date."""
         self._counters.add(worker_index, status)
-        self.removed_names.add_queries(status.removed or (), time.monotonic())
+        self.removed_names.add_queries(status.removed, time.monotonic())
         if status.secrets_fault and status.secrets_fault != self._secrets_error:
             _log.error("dns_secrets_refused", slot=worker_index, reason=status.secrets_fault)
         self._secrets_error = status.secrets_fault
@@ -345,7 +345,7 @@ class WorkerPool:
         if status.serial != table.serial:
             return WorkerCommand("serial", table.serial)
         watched = self.removed_names.watched
-        if status.removed is not None and tuple(name for name, _ in status.removed) != watched:
+        if tuple(name for name, _ in status.removed) != watched:
             return WorkerCommand("watch", names=watched)
         return None
 

@@ -22,7 +22,7 @@ class WorkerActivity:
         self._poller_fds: list[int] = []
 
     def receive_poller(self) -> bool:
-        """Return whether the worker has shared its descriptor. A worker of release 0.2.0 does not."""
+        """Return whether the worker has shared its descriptor."""
         self.worker_end.close()
         with suppress(OSError):
             _, self._poller_fds, _, _ = socket.recv_fds(self._own_end, 1, 1)

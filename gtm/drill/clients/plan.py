@@ -97,7 +97,7 @@ class DrillClientPlan(msgspec.Struct, frozen=True, kw_only=True):
     requests_per_second: float = 0.0
     """The highest request rate of all clients together."""
     queries_per_second: float = 0.0
-    """The highest rate of the queries that sample the name servers. A 0.6.0 manager omits it."""
+    """The highest rate of the queries that sample the name servers."""
     not_tested: tuple[Sentence, ...] = ()
     """What the clients cannot test."""
 

@@ -203,22 +203,16 @@ def _check_ttl(spec: DrillPlanSpec, ttls: Mapping[str, float]) -> list[str]:
 
 
 def unmeasurable_expectations(
-    spec: DrillPlanSpec,
-    state: State,
-    samples: Sequence[SampledRequest],
-    shares_before: Mapping[str, Mapping[str, int]] | None = None,
+    spec: DrillPlanSpec, state: State, samples: Sequence[SampledRequest]
 ) -> list[str]:
-    """Return the rejections that only the `samples` from before the fault can show.
-
-    `shares_before` replace what the forecast of a 0.5.0 manager lacks.
-    """
+    """Return the rejections that only the `samples` from before the fault can show."""
     if not request_expectations(spec):
         return []
     requests = [sample for sample in samples if sample.kind in SERVED_KINDS]
     if not requests:
         return [_rejection(spec, "no request was sent", "add an http probe that succeeds from this machine")]
     window = FaultWindow(began_at=inf, fault_at=inf, ended_at=inf)
-    evidence = gather_evidence(spec, state, shares_before or {}, samples, window)
+    evidence = gather_evidence(spec, state, {}, samples, window)
     moving = {client.service for client in evidence.clients}
     # A load fault sends its first request when the fault begins.
     moving |= {action.provider.service for action in spec.method if isinstance(action.provider, LoadFault)}

@@ -28,6 +28,7 @@ def status() -> dict[str, Any]:
         "etcd_connected": True,
         "digests": {"plan": "ef38f2420a320c32"},
         "alarms": ["eu: silent. Restart it"],
+        "incidents": [{"id": "agent-silent/eu"}],
         "findings": [],
         "clusters": fleet.cluster_views(world, plan),
         "gateways": [{"gateway": "eu-1", "cluster": "eu", "state": "SYNCED", "since_s": 0, "nacks": []}],
@@ -45,12 +46,12 @@ def test_a_full_etcd_is_not_shown_as_ok(status):
 def test_each_change_is_one_line(status: dict[str, Any]) -> None:
     before = status_lines(status)
     eu, us = status["clusters"]
-    after = status_lines({**status, "alarms": [], "clusters": [{**eu, "healthy": 1}, us]})
+    after = status_lines({**status, "alarms": [], "incidents": [], "clusters": [{**eu, "healthy": 1}, us]})
     assert changed_lines(before, before) == []
     changed, gone = changed_lines(before, after)
     assert changed.startswith("eu: active, agent ")
     assert "endpoints 1/" in changed
-    assert gone == "gone: ! eu: silent. Restart it"
+    assert gone == "gone: ! agent-silent/eu"
     assert len(cluster_lines(status["clusters"])) == 2
     assert all(" from " in name for name in service_lines(status["services"]))
 

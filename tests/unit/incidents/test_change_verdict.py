@@ -330,7 +330,7 @@ def test_a_service_that_vanishes_is_an_incident_until_its_callers_stop_and_stops
     set_clusters_of_web(streams)
     streams.run(20, calls(4, 404, UNKNOWN_HOST))
     assert streams.opened.keys() == {f"service-missing/{WEB}"}
-    status = FleetIncidentStatus(plan_time=1, alarms=(), incidents=tuple(streams.incidents))
+    status = FleetIncidentStatus(incidents=tuple(streams.incidents))
     assert new_incident_summaries(status, PreUpgradeIncidents()) == []
     assert streams.run(20).incidents == []
 

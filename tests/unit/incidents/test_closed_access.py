@@ -172,9 +172,7 @@ def test_the_finders_run_only_with_denials_and_once_for_each_set_of_resources(mo
 
 def test_the_incident_stops_an_upgrade_unless_its_cause_is_accepted():
     found = all_incidents(denying(fleet(PORT, "port/web"), Denial.NOT_FOUND, "port/web"))
-    status = FleetIncidentStatus(
-        plan_time=0, alarms=(), incidents=tuple(each for each in found if each.kind == "access-closed")
-    )
+    status = FleetIncidentStatus(incidents=tuple(each for each in found if each.kind == "access-closed"))
     assert new_incident_summaries(status, PreUpgradeIncidents(), {"residency"})
     assert not new_incident_summaries(status, PreUpgradeIncidents(), {"private-port"})
 

@@ -22,7 +22,7 @@ def test_late_checks_are_a_warning_that_names_an_interval_and_stops_no_upgrade()
     (incident,) = settled(world.evolve(heartbeats=world.heartbeats.set("m1", beat)))
     assert incident.id == "checks-late/m1"
     assert incident.summary.endswith("they are due every 5s, and an interval of 30s would fit")
-    status = FleetIncidentStatus(plan_time=0, alarms=(), incidents=(incident,))
+    status = FleetIncidentStatus(incidents=(incident,))
     assert new_incident_summaries(status, PreUpgradeIncidents()) == []
 
 

@@ -8,7 +8,7 @@ from gtm.drill.evidence.clients import FaultWindow
 from gtm.drill.evidence.measurability import check_expectations, unmeasurable_expectations
 from gtm.drill.evidence.moves import ServiceMove, SourceShift
 from gtm.drill.evidence.verdict import gather_evidence
-from gtm.drill.forecast import forecast, shares_of
+from gtm.drill.forecast import forecast
 from gtm.drill.report.measurements import SampledRequest
 from gtm.routing.compute import compute_plan
 from tests.support.drill_samples import drill_state, lab_world, rejections, scenario, targets
@@ -88,12 +88,6 @@ def test_an_unknown_probe_replaces_only_a_service_without_its_own_samples(world,
     spec = scenario(BUDGET, "gtm:mine", CDN)
     samples = [*samples, *requests("probe 2", "us", 1)]
     assert len(unmeasurable_expectations(spec, drill_state(world, spec), samples)) == count
-
-
-def test_the_first_responses_are_checked_with_the_forecast_of_an_older_manager(world):
-    spec = scenario(BUDGET, "mine")
-    state = drill_state(world, spec, without=("moves", "moved_services"))
-    assert unmeasurable_expectations(spec, state, requests(MINE, "eu", 1), shares_of(compute_plan(world)[0]))
 
 
 INGRESS = "withdraw, cluster: us, side: ingress"
@@ -269,12 +263,6 @@ def test_a_drill_is_rejected_if_the_faulted_site_served_none_of_its_first_reques
 ):
     (rejection,) = unmeasurable_expectations(spec, drill_state(world, spec), samples)
     assert message in rejection
-
-
-def test_the_forecast_of_an_older_manager_rejects_nothing_without_the_earlier_shares(world):
-    spec = scenario(BUDGET, "mine")
-    state = drill_state(world, spec, without=("moves", "moved_services"))
-    assert unmeasurable_expectations(spec, state, requests(MINE, "eu", 1)) == []
 
 
 def test_the_suggested_probe_requests_a_service_that_needs_evidence(world):

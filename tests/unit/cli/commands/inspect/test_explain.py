@@ -26,7 +26,7 @@ class GeoIpApi:
         if path == "documents":
             return [CLIENT_MAP]
         if (path, query) == ("client-location", {"address": "192.0.2.1"}):
-            return {"continent": "EU", "country": "DE", "subdivisions": []}
+            return {"continent": "EU", "country": "DE", "subdivisions": [], "area": "", "sub_area": ""}
         raise GtmError("unreadable database")
 
 
