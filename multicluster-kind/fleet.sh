@@ -138,7 +138,7 @@ EOF
     done
 }
 
-# Copies the operator's current identity to $work/operator. An installation of gtm 0.1 has it only there.
+# Copies the operator's current identity to $work/operator.
 export_operator_identity() (
     umask 077
     mkdir -p "$work/operator"

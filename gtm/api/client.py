@@ -33,7 +33,6 @@ _EVENT_TIMEOUT_S = 15.0
 _MAX_EVENT_BYTES = 1 << 20
 _THROTTLED_ATTEMPTS = 4
 CURRENT_STATE_HEADER = "X-GTM-Require-Current"
-"""A header, because older managers reject an unknown query parameter."""
 
 StateEvent = dict[str, Any]
 _RawManagerResponse = tuple[int, bytes, str | None]

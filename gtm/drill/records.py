@@ -64,7 +64,7 @@ class Event(msgspec.Struct, frozen=True, omit_defaults=True):
     what: Sentence
     """A description of the event."""
     kind: str = ""
-    """`phase` or `restoring` if a phase or the rollback began, or else `other`. Absent before 0.8.0."""
+    """`phase` or `restoring` if a phase or the rollback began, or else `other`. Not stored before 0.8.0."""
 
 
 class RecoveryBaseline(msgspec.Struct, frozen=True, kw_only=True):

@@ -158,7 +158,7 @@ def _checked_hosts(
 
 
 def _default_paths(exposure: Exposure) -> dict[str, str]:
-    """An older agent names no path to request, but its host groups show which paths have ready pods."""
+    """A stored report may name no path to request, but its host groups show which paths have ready pods."""
     ready = _ready_backends(exposure)
     return {
         host: path
@@ -184,7 +184,7 @@ def _ready_backends(exposure: Exposure) -> set[str]:
 
 
 def _applications(exposed: Sequence[ExposedService]) -> dict[tuple[str, str], str]:
-    """Name each host's application after one of its backends, by cluster and host. Old agents report none."""
+    """Name each host's application after one of its backends, by cluster and host. A report may list none."""
     parents: dict[tuple[str, str], tuple[str, str]] = {}
 
     def root(node: tuple[str, str]) -> tuple[str, str]:

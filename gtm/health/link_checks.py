@@ -212,7 +212,7 @@ def peers_to_check(
 
 
 def failed_links(world: World) -> dict[ClusterName, Mapping[ClusterName, str]]:
-    """Return the causes by calling cluster and then by peer. A silent or older agent reports none."""
+    """Return the causes by calling cluster and then by peer. A silent agent reports none."""
     return {
         name: heartbeat.failed_links
         for name, heartbeat in world.heartbeats.items()

@@ -382,7 +382,7 @@ class ServiceVotes:
 
 
 def _fails_only_min_validity(site_result_pairs: Sequence[tuple[str, AddressVote]]) -> bool:
-    """As for health, a tie counts for the address. An older witness's failure counts against it."""
+    """As for health, a tie counts for the address. A stored failure without details counts against it."""
     if not any(result.fails_only_min_validity for _, result in site_result_pairs):
         return False
     net_votes_by_site = Counter[str]()

@@ -179,7 +179,7 @@ def _has_no_cluster(plan: RoutingPlan, service: ServiceName) -> bool:
 def _calls_without_upstream(
     world: World, plan: RoutingPlan, facts: LocalProcessHealth
 ) -> dict[ServiceName, dict[ClusterName, ResponseSample]]:
-    """Return the calls to services that no cluster exports. Older agents report these too.
+    """Return the calls to services that no cluster exports. Stored reports may list these too.
 
     Their samples outlast a repair by some seconds, which must prolong the incident and not open another.
     """

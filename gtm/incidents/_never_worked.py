@@ -56,7 +56,7 @@ def _has_never_worked(world: World, plan: RoutingPlan, key: ServiceKey, cluster:
                 # A load balancer's redirect on port 80 does not show that the host has worked on port 443.
                 if not entry.healthy:
                     failing.add((host, port))
-                # An older witness stores no evidence, and only the ports that have responded.
+                # A stored vote may have no evidence, and only the ports that have responded.
                 if entry.evidence is None or entry.evidence.has_responded:
                     responded.add((host, port))
     return bool(causes) and IngressCause.CLUSTER not in causes and failing.isdisjoint(responded)

@@ -230,7 +230,7 @@ def _cluster_files(
         f"{release.name}-values.yaml": [merge_values(_keep_load_balancers(release), values)]
         for release, values in releases.items()
     }
-    # The CRDs stay in the charts. A live CRD that came from a chart of 0.7 has no protection, so Argo CD
+    # The CRDs stay in the charts. A CRD that a chart of 0.7 stored has no protection, so Argo CD
     # would prune it if the chart dropped it.
     documents["manifests.yaml"] = [merge_values(namespace, _NEVER_PRUNE)]
     return {f"clusters/{spec.name}/{name}": content for name, content in documents.items()}

@@ -39,11 +39,11 @@ _KIND_BY_OLD_REASON = {
     re.compile(r"HTTP (?!403)|body |malformed compressed body|gRPC health "): FailureKind.APPLICATION,
     re.compile(r"check not (run|passed yet)"): FailureKind.NOT_CHECKED,
 }
-"""How the reasons of releases up to 0.7 begin. A reason that begins with a host name matches none."""
+"""How the reasons stored up to 0.7 begin. A reason that begins with a host name matches none."""
 
 
 def stored_failure(reason: str, kind: str) -> CheckFailure:
-    """Return the failure in a record. Older processes store no kind, and newer ones may know more kinds."""
+    """Return the failure in a record. A stored record may have no kind, or one from a newer release."""
     if kind:
         return CheckFailure(reason, next((each for each in FailureKind if each == kind), FailureKind.OTHER))
     matches = (each for pattern, each in _KIND_BY_OLD_REASON.items() if pattern.match(reason))

@@ -96,11 +96,11 @@ class HookResult(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     output: str = ""
     log_tail: str = ""
     database_role: DatabaseRole | None = None
-    """A check's last `gtm-role` line, whether it passed or not. Agents before 0.6.0 report none."""
+    """A check's last `gtm-role` line, whether it passed or not. Stored results may lack it."""
     printed_reasons: tuple[str, ...] = ()
     """A check's last `gtm-reason` lines, without control characters."""
     is_writable: bool | None = None
-    """A check's last `gtm-writable` line, whether it passed or not. Agents before 0.8.0 report none."""
+    """A check's last `gtm-writable` line, whether it passed or not. Stored results may lack it."""
 
     @property
     def has_ended(self) -> bool:

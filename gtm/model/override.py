@@ -51,11 +51,7 @@ class Override(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def is_address_or_host_name(cluster_or_address: str) -> bool:
-    """Return whether an override's `cluster` is an address or a host name. No cluster has a dot or colon.
-
-    Sharing the field keeps the record readable for older releases, which find no such cluster and ignore it.
-    They would skip a separate field, and drain the whole cluster.
-    """
+    """Return whether an override's `cluster` is an address or a host name. No cluster has a dot or colon."""
     return "." in cluster_or_address or ":" in cluster_or_address
 
 

@@ -194,7 +194,7 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     def digest(self) -> str:
         """Return a hash of the service's plan. It is equal on all replicas with the same state.
 
-        It leaves out `impaired`, which 0.1.0 planners do not know. A shift shows in the routes.
+        It leaves out `impaired`, as planners of the minimum version do. A shift shows in the routes.
         """
         return _hash(msgspec.structs.replace(self, impaired=msgspec.UNSET) if self.impaired else self)
 

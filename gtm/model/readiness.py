@@ -63,7 +63,7 @@ class ReadinessRecord(msgspec.Struct, frozen=True, kw_only=True):
     protected_after_run: str = ""
     """The last run after which all checks have passed."""
     active_site: ActiveSiteChecks | UnsetType = UNSET
-    """Kept apart, because managers before 0.6.0 take all of `evidence` for the standby's."""
+    """Kept apart, because `evidence` is the standby's in every stored record."""
     outdated: tuple[str, ...] | UnsetType = UNSET
     """The IDs of the checks that were ordered before an operator asked for new ones."""
 

@@ -66,7 +66,7 @@ class Gateway(msgspec.Struct, frozen=True, kw_only=True):
     """The Host alone selects the service at the ingress listener, as in Istio's gateways and Envoy 1.36."""
     public_https: str | msgspec.UnsetType = msgspec.UNSET
     """For which hosts the public listener sees HTTPS: `always`, `own-certificate` or `never`.
-    Older agents omit it."""
+    Stored reports may lack it."""
 
     @property
     def is_foreign(self) -> bool:
@@ -122,7 +122,7 @@ class FailingEndpoint(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=T
     reason: str
     """Why the endpoint is unhealthy, as a sentence."""
     failure_kind: str = ""
-    """The kind of failure, such as `no-response`. Older agents omit it."""
+    """The kind of failure, such as `no-response`. Stored reports may lack it."""
 
     @property
     def failure(self) -> CheckFailure:
@@ -156,7 +156,7 @@ class HttpHost(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     tls: bool = False
     """Whether the object says that this port expects TLS."""
     path: str = ""
-    """A path that the host routes to ready pods. Empty for `/`, and in the reports of older agents."""
+    """A path that the host routes to ready pods. Empty for `/`. Stored reports may lack it."""
 
 
 class BackendHealth(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -213,12 +213,12 @@ class Exposure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The hosts that have a ready backend, and ready pods behind `/` if they route that path, sorted.
     Witnesses request them in turn."""
     host_groups: tuple[HostGroup, ...] = ()
-    """The load balancers and backends of each host. Older agents omit this field and `backends`."""
+    """The load balancers and backends of each host. Stored reports may lack this and `backends`."""
     backends: tuple[BackendHealth, ...] = ()
     """The pods of each backend Service, sorted by name."""
     path_only_hosts: tuple[HttpHost, ...] = ()
     """The hosts that can be requested at their `path` but not at `/`, sorted. They are listed apart because
-    older witnesses request `/`."""
+    `ready_http_hosts` promises `/`."""
     successors: tuple[HostSuccessor, ...] = ()
     """From the annotation `gtm.internal/successor`, sorted."""
 

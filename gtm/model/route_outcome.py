@@ -36,7 +36,7 @@ class RouteOutcome(msgspec.Struct, frozen=True, kw_only=True):
 def stored_outcomes(
     outcomes: Sequence[RouteOutcome], sentences: Iterable[Sentence]
 ) -> Sequence[RouteOutcome]:
-    """Return a forecast's outcomes. Releases up to 0.7 send only the sentences."""
+    """Return a forecast's outcomes. A forecast stored up to 0.7 has only the sentences."""
     return outcomes or [_parse_old_sentence(text) for text in sentences]
 
 

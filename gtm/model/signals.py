@@ -104,10 +104,10 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
 
     With `by_outcome`, `statuses` counts the responses by status from 400 on, and `latency` omits attempts
     that failed or got a 4xx, unless they were `unanswered` first. `answered_late` counts the unanswered
-    attempts that then succeeded. Prometheus and agents of 0.2.0 lack `by_outcome`.
+    attempts that then succeeded. Prometheus and some stored signals lack `by_outcome`.
 
     `usual_latency_ms` is the 90th percentile that the agent has seen over a longer time, if it is known.
-    `wait_cause` explains the `unanswered` attempts. Older agents omit it.
+    `wait_cause` explains the `unanswered` attempts. Stored signals may lack it.
     The service's `failureStatuses` count in `callers`, but not in `errors`.
 
     `abandoned` counts the attempts whose caller left, or whose stream went idle, before the response ended.

@@ -37,7 +37,7 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 def recorded_copies(annotations: Mapping[str, str]) -> dict[str, Copy]:
-    """Return the copies by cluster. A resource that was applied directly, or synced by 0.3.0, has none."""
+    """Return the copies by cluster. A resource has none if it was applied directly or stored by 0.3.0."""
     try:
         copies = msgspec.json.decode(annotations.get(COPIES, "{}"), type=dict[str, Copy])
     except msgspec.DecodeError:

@@ -127,7 +127,7 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     services_with_refused_ports: tuple[ServiceName, ...] | msgspec.UnsetType = msgspec.UNSET
     """The services with a TCP port at which every endpoint refuses the agent's connections."""
     task_alert_kinds: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The kind of each of the `task_alerts`, such as `geoip-file`. Older processes omit it."""
+    """The kind of each of the `task_alerts`, such as `geoip-file`. Stored heartbeats may lack it."""
 
 
 class GatewayReachability(msgspec.Struct, frozen=True, kw_only=True):
@@ -213,13 +213,13 @@ class AddressVote(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     is_unreached: bool = False
     """Whether it fails at an address that has never sent this witness an HTTP response."""
     evidence: PortEvidence | None = None
-    """The details of an entry in `TargetVotes.hosts`. Older witnesses omit them."""
+    """The details of an entry in `TargetVotes.hosts`. Stored votes may lack them."""
     is_proven: bool = False
     """Whether a load balancer's recent passes of the service's `healthCheck` all were a 2xx without `Age`."""
     fails_only_min_validity: bool = False
     """Whether an unhealthy address passes the check except for `tls.minValidity`, so it still serves."""
     failure_kind: str = ""
-    """The `FailureKind` of `reason`. Older witnesses omit it."""
+    """The `FailureKind` of `reason`. Stored votes may lack it."""
 
     @property
     def failure(self) -> CheckFailure:

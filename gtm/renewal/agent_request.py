@@ -133,7 +133,7 @@ def accept_response(
     if certificate.public_key() != identity_secret.pending_key.public_key():
         return identity_secret
     if _is_rebuilt(identity_secret) and etcd_user_of(certificate) != identity_secret.etcd_user:
-        return identity_secret  # A signer of gtm 0.7 or older named the revoked user.
+        return identity_secret  # etcd rejects the user of an earlier generation.
     return replace(identity_secret, chain=(certificate,), key=identity_secret.pending_key, pending_key=None)
 
 

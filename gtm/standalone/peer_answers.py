@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compares this node's answers with those of its peers and of the zones' other name servers.
 
-A peer describes all its answers over the link. Each other server, including a frozen or older peer, is asked
+A peer describes all its answers over the link. Each other server, including a frozen peer, is asked
 over DNS, for a limited number of services in each round. The results never change this node's routing.
 """
 

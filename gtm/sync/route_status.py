@@ -169,7 +169,7 @@ def _backends(route: HttpOrGrpcRoute) -> Iterator[BackendRefPart]:
 def _without_false_conditions(outcomes: Mapping[str, _Outcome]) -> dict[str, _Outcome]:
     """Leave the verdict on a route to the other controller that serves it.
 
-    Argo CD reads any controller's False as the route's. So do agents of 0.3.0, which withdraw the hosts.
+    Argo CD reads any controller's False as the route's.
     """
     kept = {name: outcome for name, outcome in outcomes.items() if outcome.status != "False"}
     return {ACCEPTED: outcomes[ACCEPTED]._replace(status="Unknown")} | kept

@@ -80,7 +80,7 @@ def render_stale_status(manifest: JsonObject, now_timestamp: str) -> JsonObject:
     """Return the `status` while the fleet's state is unknown. The object's own status is the only memory."""
     status = dict(manifest.get("status") or {})
     previous = {entry.get("type"): entry for entry in status.get("conditions") or ()}
-    verdict = previous.get(READY) or previous.get(ACCEPTED) or {}  # An older release wrote no Ready.
+    verdict = previous.get(READY) or previous.get(ACCEPTED) or {}  # A stored status may lack Ready.
     is_unchanged = verdict.get("observedGeneration") == generation_of(manifest)
     changes: list[ConditionPart] = []
     if is_unchanged and verdict["status"] == "True":

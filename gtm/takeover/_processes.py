@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Asks a site's managers and DNS nodes which store they use. It needs only routes that release 0.4.0 has."""
+"""Asks a site's managers and DNS nodes which store they use."""
 
 import asyncio
 from collections.abc import AsyncIterator, Sequence
@@ -110,7 +110,8 @@ async def read_state(process: SiteProcess) -> ProcessState:
     async with open_api(process) as api:
         status = await get(api, "/api/v1/status", _Status)
         lineages = []
-        with suppress(aiohttp.ClientResponseError):  # Release 0.3.0 knows no lineages.
+        # A process below the minimum version may lack this route, and must not stop a takeover.
+        with suppress(aiohttp.ClientResponseError):
             lineages = await get(api, LINEAGES_PATH, list[Lineage])
     return ProcessState(
         process=process,

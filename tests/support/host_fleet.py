@@ -51,8 +51,8 @@ def answers(world, host) -> set[str]:
     return {address for draw in range(12) for address in addresses(ask(table, host, "A", draw=draw))}
 
 
-def reports_of_older_agent(cluster, healthy=0, total=1):
-    """Older agents count every pod, and an empty backend or an ALB action as one unhealthy endpoint."""
+def stored_old_reports(cluster, healthy=0, total=1):
+    """etcd keeps a dead cluster's reports. Old ones list no backends, and have one health for all hosts."""
     return {
         key: replace(
             report,

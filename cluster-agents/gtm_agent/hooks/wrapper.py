@@ -103,7 +103,7 @@ class _Hook:
 
     def _run_and_record(self, environment: dict[str, str], record: FileIO) -> dict[str, object]:
         variables = {f"GTM_{name}": environment[f"GTM_{name}"] for name in _VARIABLES}
-        if "GTM_SITE" in environment:  # agents before 0.6.0 do not send it
+        if "GTM_SITE" in environment:  # A recovery must work even with an agent below the minimum version.
             variables["GTM_SITE"] = environment["GTM_SITE"]
         try:
             self._append(record, _STARTED)

@@ -139,7 +139,7 @@ class SiteReportSender:
 
 
 async def _send(session: aiohttp.ClientSession, address: HostPortText, body: bytes) -> str:
-    """Return why the node did not take the report, or ''. An older node responds 404."""
+    """Return why the node did not take the report, or ''."""
     url, headers = f"https://{address}{SITE_REPORT_PATH}", {"Content-Type": "application/json"}
     try:
         async with session.put(

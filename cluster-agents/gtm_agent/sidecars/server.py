@@ -303,6 +303,7 @@ class SidecarXdsServer:
                 )
             group.last_inbound = inbound[0] if inbound else None
             snapshot = build_sidecar_snapshot(local, group.options, secret, inbound, interception)
+            # A running pod keeps its bootstrap, however old, and no incident reports it.
             if TCP_SESSIONS in group.capabilities:
                 snapshot = keep_tcp_sessions(snapshot, group.capabilities)
             self._snapshots.publish(name, snapshot, wake_pending_of_all_views=False)

@@ -46,7 +46,7 @@ def is_fenced() -> bool:
 
 
 def is_at_active_site() -> bool:
-    """Agents before 0.6.0 set no GTM_SITE, and run a check only at the standby."""
+    """Without GTM_SITE, as in a run by hand, a check assumes that it runs at the standby."""
     site = os.environ.get("GTM_SITE", "")
     return bool(site) and site == setting("GTM_FROM")
 

@@ -63,7 +63,7 @@ def publish() -> None:
 
 
 def of_other_site() -> PrimarySettings | None:
-    """Return None if the other site has published nothing, as with the hooks of an earlier release."""
+    """Return None if the other site has published nothing yet."""
     try:
         settings = PrimarySettings(**json.loads(query(_READ_COMMENT)))
     except (ValueError, TypeError):

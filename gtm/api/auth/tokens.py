@@ -31,7 +31,7 @@ def new_token(expires: datetime | None = None) -> tuple[str, str]:
     """Return a new token and its hash for the access file.
 
     The token carries the time of its expiry, which the hash protects. Its entry in the access file then needs
-    only the date, because 0.3.0 rejects a file with a time.
+    only the date.
     """
     token = PREFIX + secrets.token_urlsafe(32)
     if expires is not None:

@@ -29,7 +29,7 @@ class PreviewResponse:
         keys_to_delete: Collection[DocumentKey],
         other_findings: Sequence[object],
     ) -> dict[str, object]:
-        """Return `breaks` and `findings`, unless they are empty. Older clients show only `findings`."""
+        """Return `breaks` and `findings`, unless they are empty."""
         elapsed_s = time.monotonic() - self._started_at
         # A client that is still waiting after its usual time limit has sent a large change.
         left_s = _RESPOND_WITHIN_S - elapsed_s if elapsed_s < REQUEST_TIMEOUT_S else TIME_LIMIT_S

@@ -185,9 +185,9 @@ class Written(Struct):
     undone: dict[DocumentName, FailedSafetyCheck] = {}
     """For the dry run of an apply, the synced resources whose version was rolled back, with the reason."""
     changed: list[DocumentName] = []
-    """The resources that `changes` describes. Older managers omit it."""
+    """The resources that `changes` describes."""
     finding_subjects: list[FindingSubject] = []
-    """The severity and resource of each of the `findings`, except `breaks`. Older managers omit it."""
+    """The severity and resource of each of the `findings`, except `breaks`."""
 
 
 class Deleted(Struct):
@@ -308,7 +308,7 @@ class Fault(Struct):
     faults: list[ErrorText]
     """All error messages, each with its fix."""
     by_resource: dict[DocumentName, ErrorText] = {}
-    """For a rejected deletion, why each resource blocks it. Older managers omit it."""
+    """For a rejected deletion, why each resource blocks it."""
 
 
 class Failure(Struct):

@@ -314,7 +314,7 @@ class DrillRepository:
             value, new_head = append_to_report_chain(
                 decode_entry(head, ReportChainHead) or ReportChainHead(),
                 drill_id,
-                with_redacted_scenario({**report, **authorization}),  # An older runner redacts nothing.
+                with_redacted_scenario({**report, **authorization}),
             )
             ended = replace(state, phase="over", outcome=outcome, scenario=redact_scenario(state.scenario))
             operations: list[Put | Delete] = [

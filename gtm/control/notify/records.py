@@ -76,10 +76,7 @@ class OpenIncident(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class OpenIncidents(msgspec.Struct, frozen=True, kw_only=True):
-    """`notifications/incidents`. It changes only together with the head.
-
-    It is no part of the head, because a manager of release 0.2.0 would drop it when it rewrites the head.
-    """
+    """`notifications/incidents`. It changes only together with the head."""
 
     entries: tuple[OpenIncident, ...] = ()
 

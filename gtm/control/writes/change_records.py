@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The audit fields that describe a change's reach and its undo, and the recent changes that follow.
 
-All of these fields are optional. Older releases ignore them, and hash a record as the bytes that it is.
+All of these fields are optional, because stored records may lack them.
 """
 
 import hashlib

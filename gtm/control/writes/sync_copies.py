@@ -46,5 +46,5 @@ def digest_of(resource: _Manifest) -> str:
 
 
 def copies_of(resource: _Manifest) -> dict[str, Copy]:
-    """Return the copies by cluster. A resource that was applied directly, or synced by 0.3.0, has none."""
+    """Return the copies by cluster. A resource has none if it was applied directly or stored by 0.3.0."""
     return recorded_copies(annotations_of(resource))

@@ -95,7 +95,7 @@ class TableBody(msgspec.Struct, frozen=True, array_like=True):
     stale: bool = False
     by_resolver: bytes = b""
     """`ClientLocalities.by_resolver`, from `pack_intervals`. It is omitted if empty, which keeps the digests
-    of earlier releases. They ignore it."""
+    of stored tables."""
 
 
 _ENCODER = msgspec.msgpack.Encoder()

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Decides which of a fleet's managers may publish, from the state that the zone's lease records. Pure.
 
-The details are further TXT records at the lease's name. Release 0.3.0 ignores them, and deletes them when it
-renews the lease.
+The details are further TXT records at the lease's name. A stored lease may lack them.
 """
 
 import base64

@@ -139,9 +139,7 @@ class ZoneLease:
             claim.write_counter for claim in claims if claim and claim.owner_id == self._spec.owner
         )
         if self._writer and not self._writer.has_quorum and self._version_sum != self.details.version_sum:
-            raise PublishFault(
-                "etcd is unreachable, and a writer without the lease, such as an older gtm, changed the zone"
-            )
+            raise PublishFault("etcd is unreachable, and a writer without the lease changed the zone")
 
     def render(self, changes: Sequence[NameChange], *, propagating: bool = False) -> tuple[bytes, ...]:
         """Return the records that replace the lease in the transaction that makes `changes`."""

@@ -104,7 +104,7 @@ class ZoneSerialAssigner:
         else:
             change_serial, hour_serial = int(now), hour
         if zone.serial_derived and compiled_serial > change_serial:
-            # Releases up to 0.2.0 served the store's position, which passes the clock after six restores.
+            # A serial stored up to 0.2.0 is the store's position, which passes the clock after six restores.
             change_serial = later_serial(change_serial, next_serial(compiled_serial))
         if previous is None:
             return ZoneSerialState(change_serial % _MODULUS, hour, 0)

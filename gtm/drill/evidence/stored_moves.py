@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads the forecast moves from a drill's state, or infers them if a 0.5.0 manager made the forecast."""
+"""Reads the forecast moves from a drill's state, or infers them if the stored forecast lacks them."""
 
 from collections.abc import Collection, Mapping
 

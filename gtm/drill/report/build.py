@@ -93,7 +93,7 @@ def build_drill_report(observations: DrillRunObservations, outcome: Outcome, out
         expectations, not_tested = (), ()
     report = Report(
         id=state.id,
-        title=redact_urls(state.title),  # An older manager redacts nothing.
+        title=redact_urls(state.title),  # A stored title may still have secrets.
         owner=state.owner,
         reason=redact_urls(state.reason),
         wall_time_s=state.wall_time_s,

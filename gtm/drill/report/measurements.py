@@ -62,7 +62,7 @@ class SampledRequest(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def stored_client(label: str, service: str, source: str) -> tuple[str, str]:
-    """Return the service and source of a sample or a report's row. Releases up to 0.7 set only the label."""
+    """Return the service and source of a sample or a report's row. Up to 0.7, only the label is stored."""
     if source:
         return service, source
     # A probe's name is free text, so it may contain ` from ` too.

@@ -105,7 +105,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
 
     schema: str = SCHEMA
     summary: tuple[str, ...] = ()
-    """The result in plain sentences. The first line is the verdict. Empty before release 0.6.0."""
+    """The result in plain sentences. The first line is the verdict. Empty if stored before 0.6.0."""
     id: str
     title: str
     owner: str
@@ -144,7 +144,7 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     ignored_incidents: tuple[str, ...] = ()
     """The alert text of each unrelated incident that was active before the drill."""
     traffic: TrafficRecord | None = None
-    """Which site served which client, and the services' real traffic. Null before release 0.6.0."""
+    """Which site served which client, and the services' real traffic. Null if stored before 0.6.0."""
 
 
 def phase_marks(events: Iterable[Event]) -> list[Event]:

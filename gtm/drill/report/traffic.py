@@ -71,9 +71,9 @@ class ClientSites(msgspec.Struct, frozen=True, kw_only=True):
     failed: RequestCount
     """The requests that were lost or failed since the first phase."""
     service: ServiceName = ""
-    """The service. Empty if it is unknown, and before release 0.8.0."""
+    """The service. Empty if it is unknown, or was stored before 0.8.0."""
     source: str = ""
-    """The source, or the name of a probe whose service is unknown. Empty before release 0.8.0."""
+    """The source, or the name of a probe whose service is unknown. Empty if stored before 0.8.0."""
 
 
 class FailureCause(msgspec.Struct, frozen=True, kw_only=True):

@@ -182,7 +182,7 @@ class KubernetesHost(KubernetesMember):
         await wait_until_clear(find_obstacle, POD_TIMEOUT_S, self.progress, fix, interval_s=0.5)
 
     async def _restore_stateful_set(self) -> None:
-        """An interrupted command of gtm 0.4 leaves the StatefulSet deleted or without replicas."""
+        """A recovery must also work if the StatefulSet was deleted or scaled to zero."""
         stateful_set = await self.cluster.get("statefulset", STATEFUL_SET)
         if stateful_set is None:
             await create_for_helm(self.cluster, MANAGER, self.template.etcd)

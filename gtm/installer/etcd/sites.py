@@ -114,7 +114,7 @@ async def root_config(cluster: ClusterClient) -> AsyncIterator[EtcdClientConfig]
 
 async def read_template(cluster: ClusterClient) -> MemberTemplate:
     found = {manifest["metadata"]["name"]: manifest for manifest in await list_stateful_sets(cluster)}
-    if STATEFUL_SET not in found:  # A rejoin by gtm 0.4 was interrupted.
+    if STATEFUL_SET not in found:  # A recovery restores it from the stored release.
         for manifest in yaml.safe_load_all(await cluster.helm("get", "manifest", MANAGER.name)):
             if manifest and (manifest["kind"], manifest["metadata"]["name"]) == ("StatefulSet", STATEFUL_SET):
                 found[STATEFUL_SET] = manifest

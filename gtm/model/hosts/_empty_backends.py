@@ -3,7 +3,7 @@
 
 An empty one makes every cluster look down, which would hide the failure of another backend in one of them.
 A silent or lost cluster counts with its last report. Otherwise its loss would make a broken survivor look
-healthy. Nothing is ignored while a report lists no backends, as those of older agents do.
+healthy. Nothing is ignored while a report lists no backends, as a stored one may.
 """
 
 from collections import Counter

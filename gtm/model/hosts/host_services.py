@@ -129,7 +129,7 @@ def _host_report(report: ServiceReport, host: str) -> ServiceReport:
 
 
 def _with_hosts(report: ServiceReport, hosts: set[str]) -> ServiceReport:
-    """Narrow a report to some of its hosts. An older agent's report has one health for all of them."""
+    """Narrow a report to some of its hosts. A stored report may have one health for all of them."""
     assert isinstance(report.exposure, Exposure)
     groups = tuple(
         replace(group, hosts=kept)

@@ -163,7 +163,7 @@ def _after_succession(owner: HostOwner, recorded: HostOwner, claims: Sequence[Cl
     is_due = heirs[0].can_serve and _agreed_successor(owner.namespace, claims, recorded.clusters)
     if not (has_left or is_due):
         return replace(owner, successor=successor)
-    # The listings of administrators would take the host back, in older releases too.
+    # The listings of administrators would take the host back.
     outranked = tuple(str(claim.service) for claim in claims if claim.is_by_administrator)
     return replace(_owner(successor, claims), outranked=outranked)
 

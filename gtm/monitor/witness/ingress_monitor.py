@@ -320,7 +320,7 @@ def _has_left(votes: Iterable[AddressVote]) -> bool:
 
 
 def _older_causes(votes: TargetVotes | None, address: str) -> tuple[IngressCause, ...]:
-    """An older witness names no cause. If no host of the service fails, the whole address does."""
+    """A stored vote may name no cause. If no host of the service fails, the whole address does."""
     entries = ((votes and votes.hosts) or {}).items()
     own = (vote for name, ports in entries if name.endswith(f" {address}") for vote in ports.values())
     return (IngressCause.ADDRESS,) if all(vote.healthy for vote in own) else (IngressCause.HOST,)

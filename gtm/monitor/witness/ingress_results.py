@@ -252,7 +252,7 @@ class IngressResults:
         return entry
 
     def _adopt(self, host: str, address: str, entry: _HostAtAddress, ingress: Ingress) -> None:
-        """An older witness's votes do not name the cluster, which may have been unknown when they loaded."""
+        """Stored votes may not name the cluster, which may have been unknown when they loaded."""
         if (checked := ingress.hosts.get(host)) and checked.cluster != entry.cluster:
             history = self._history.get(host, {})
             for port in entry.ports:

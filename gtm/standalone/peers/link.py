@@ -206,7 +206,7 @@ def _describe(error: Exception, timeout_s: float) -> str:
     if isinstance(cause, TimeoutError):
         return f"did not respond within {timeout_s:g} s; check that it runs, and the firewall"
     if isinstance(cause, ConnectionRefusedError):
-        return "refused the connection; it is down, has no `peers` setting, or runs an older release"
+        return "refused the connection; it is down, or has no `peers` setting"
     if isinstance(cause, ssl.SSLError):
         return f"failed the TLS handshake ({cause.reason}); check its port in peers.nodes"
     return f"cannot be reached ({getattr(cause, 'strerror', '') or str(cause) or 'connection closed'})"

@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The stored format of bulk changes, which are too large for one etcd transaction (ADR 0035).
 
-Pure. gtm.store.bulk.staging writes this format and gtm.store.bulk.view reads it. Release 0.1.0 ignores every
-key under `bulk/`.
+Pure. gtm.store.bulk.staging writes this format and gtm.store.bulk.view reads it.
 """
 
 import hashlib
@@ -84,7 +83,7 @@ class UndoEntry(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ChunkedValuePointer(msgspec.Struct, frozen=True, kw_only=True):
-    """The value under `config/` of a chunked resource. Release 0.1.0 rejects it and logs the field's name."""
+    """The value under `config/` of a chunked resource."""
 
     prefix: str = msgspec.field(name="storedInChunksNeedsNewerGtm")
     """The store key prefix of the resource's chunks."""

@@ -74,7 +74,7 @@ class LineageCheck:
         if self._manager:
             followed = self._manager.followed
             return "" if followed == self._lineages.restored else self._lineages.rejection(followed)
-        # A manager of an earlier release shows only its epoch.
+        # A manager below the minimum version may show only its epoch, and must not undo a takeover.
         epochs = {lineage.epoch for lineage in self._lineages.latest if lineage.takeover}
         if position and epochs and position.epoch not in epochs:
             return f"its epoch {position.epoch} does not belong to the store that took over"

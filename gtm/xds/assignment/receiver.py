@@ -46,7 +46,7 @@ class AssignmentEndMarker:
     position: Position
     resources_digest: str
     imports_digest: str = ""
-    """The digest of the service imports. It is empty if the manager is too old to send them."""
+    """The digest of the service imports. A stored assignment may lack it."""
     sidecars_digest: str = ""
     """The digest of the sidecars' inbound resources, or empty if there are none."""
 
@@ -116,7 +116,7 @@ def read_import(resource: Resource) -> ImportedService:
 
 
 def includes_imports(assignment: XdsSnapshot) -> bool:
-    """Return whether the assignment has a list of imports, even an empty one. Older managers send none."""
+    """Return whether the assignment has a list of imports, even an empty one. A stored one may not."""
     marker = assignment.of(ASSIGNMENT).get(MARKER)
     return marker is not None and bool(read_marker(marker).imports_digest)
 

@@ -2,8 +2,8 @@
 """Finds a sidecar's inbound resources while its service is not exported. Pure.
 
 Without them, an injected pod's ports would be open to everyone, and another sidecar's ports would close. An
-assignment has them for every service that the cluster can call. If it lacks the service, or comes from a
-manager before 0.8, the last resources stay in effect. If a service loses them although it is still exported,
+assignment has them for every service that the cluster can call. If it lacks the service, or was stored
+before 0.8, the last resources stay in effect. If a service loses them although it is still exported,
 an operator has removed them, and nothing is kept.
 """
 

@@ -14,8 +14,8 @@ from tests.support.host_fleet import (
     US,
     Fleet,
     both_modes,
-    reports_of_older_agent,
     shares,
+    stored_old_reports,
 )
 from tests.support.ingress_clusters import EXPORTED
 
@@ -59,10 +59,10 @@ def test_a_canary_counts_when_no_other_backend_has_pods_anywhere(fleet):
     assert fleet.answers(SHOP, BY_HOST) == {US}
 
 
-def test_upgrading_the_standby_first_does_not_move_a_host_with_an_empty_canary(fleet):
+def test_a_stored_old_report_does_not_move_a_host_with_an_empty_canary(fleet):
     for cluster in fleet.clusters:
         cluster.ingress("canary", {SHOP: ["canary"]}, CANARY)
-    eu, us = map(reports_of_older_agent, fleet.clusters)
+    eu, us = map(stored_old_reports, fleet.clusters)
     assert shares(BY_HOST, eu=eu, us=fleet.us.reports()) == shares(BY_HOST, eu=eu, us=us)
 
 

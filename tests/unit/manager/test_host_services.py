@@ -23,8 +23,8 @@ from tests.support.host_fleet import (
     Fleet,
     answers,
     both_modes,
-    reports_of_older_agent,
     shares,
+    stored_old_reports,
 )
 from tests.support.ingress_clusters import (
     EXPORTED,
@@ -180,11 +180,11 @@ def test_a_backend_that_is_empty_in_one_cluster_fails_over_even_if_the_other_is_
 
 
 @both_modes
-def test_upgrading_the_standby_first_does_not_move_a_host_with_an_empty_backend(fleet, rules):
+def test_a_stored_old_report_does_not_move_a_host_with_an_empty_backend(fleet, rules):
     fleet.ingress("web", {SHOP: ["web", "admin"]})
     for cluster in fleet.clusters:
         cluster.pods("admin")
-    eu, us = map(reports_of_older_agent, fleet.clusters)
+    eu, us = map(stored_old_reports, fleet.clusters)
     before = answers(fleet_world({"eu": eu, "us": us}, rules), SHOP)
     assert answers(fleet_world({"eu": eu, "us": fleet.us.reports()}, rules), SHOP) == before
     assert EU in before
@@ -225,11 +225,11 @@ def test_an_ingress_with_only_alb_actions_fails_over_with_the_pods_of_its_host(f
 
 
 @both_modes
-def test_a_host_still_fails_over_between_older_and_upgraded_agents(fleet, rules):
+def test_a_host_still_fails_over_between_stored_old_and_current_reports(fleet, rules):
     fleet.ingress("web", {SHOP: ["web"]})
-    assert shares(rules, eu=reports_of_older_agent(fleet.eu, 0, 2), us=fleet.us.reports()) == {"us": 100}
+    assert shares(rules, eu=stored_old_reports(fleet.eu, 0, 2), us=fleet.us.reports()) == {"us": 100}
     fleet.eu.pods("web", "unready", "unready")
-    assert shares(rules, eu=fleet.eu.reports(), us=reports_of_older_agent(fleet.us, 2, 2)) == {"us": 100}
+    assert shares(rules, eu=fleet.eu.reports(), us=stored_old_reports(fleet.us, 2, 2)) == {"us": 100}
 
 
 @both_modes

@@ -200,7 +200,7 @@ def test_heartbeat_with_unknown_fields_and_causes_is_readable():
     assert incident.summary == "eu cannot call us: new-cause"
 
 
-def test_an_outcome_names_its_route_and_kind_also_in_the_forecast_of_an_older_manager():
+def test_an_outcome_names_its_route_and_kind_also_in_a_stored_old_forecast():
     forecast = _forecast(broken(), WhatIf(drain=("eu",)), {}, ANY_OBSERVER)
     (outcome,) = msgspec.convert(forecast.pop("route_outcomes"), type=list[RouteOutcome])
     assert (outcome.service, outcome.source, outcome.kind) == ("shop/web", "cluster:eu", "failed-link")

@@ -108,8 +108,8 @@ spec:
 
 {{/*
 The DNS name that etcd requires in its peers' certificates, or nothing. Sites upgrade one at a time, so the default
-must be a name that the other members have already. Before 0.4, the only name that all of this chart's etcd
-Certificates shared was localhost. None of its other Certificates has that name. gtm's CA gives every member
+must be a name that the other members have already. The only name that every stored etcd Certificate of this
+chart has is localhost. None of its other Certificates has that name. gtm's CA gives every member
 etcd.gtm.internal. A certificate from another CA says nothing about the other sites, and `helm template` sees none.
 */}}
 {{- define "gtm.etcdPeerName" -}}

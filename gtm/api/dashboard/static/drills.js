@@ -96,7 +96,7 @@ function timeline({ state, report }, clusters) {
     compared(state.forecast.shares ?? {}, measured, clusters, report));
 }
 
-// Reports from before release 0.6.0 have only `why`.
+// Reports stored before release 0.6.0 have only `why`.
 function summary({ outcome, why, summary: [verdict = why, ...sentences] = [] }) {
   return [
     verdict && verdict !== outcome && h("p", { class: "alarm held" }, prose(verdict)),

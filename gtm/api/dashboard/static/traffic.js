@@ -39,7 +39,7 @@ export function responses({ summary, responses: history }, marks) {
     summary.error_ratio === null
       ? h("p", { class: "quiet" }, summary.requests_per_s === null ? NO_SIGNALS : "The service gets no requests.")
       : h("dl", { class: "facts" }, Object.keys(CLASSES).map(share)),
-    summary.error_ratio !== null && summary.success_ratio === null && h("p", { class: "quiet" }, "Only errors are known, because a cluster's signals have no status codes. Signals from Prometheus and from older agents lack them."),
+    summary.error_ratio !== null && summary.success_ratio === null && h("p", { class: "quiet" }, "Only errors are known, because a cluster's signals have no status codes. Signals from Prometheus lack them."),
     series.length > 0 && [lines({ series, label: "Attempts by response class", unit: "/s", span: spanOf(history), marks }),
       h("p", { class: "quiet small" }, "Counted at the serving clusters, including retries. Other errors are resets, timeouts and gRPC server-side codes. 2xx and 3xx is the remainder, so it includes attempts that still wait for a response.")]);
 }

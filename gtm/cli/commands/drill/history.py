@@ -244,5 +244,5 @@ async def _fetch_report(client: ApiClient, drill_id: str) -> Report:
         raise ConfigError([f"{drill_id}: has no report here: {state['events'][0]['what']}"])
     if report_json is None:
         raise ConfigError([f"{drill_id}: has no report; see `gtm drill history`"])
-    # An older manager redacts nothing.
+    # A report that an earlier release stored may still have secrets.
     return msgspec.convert(with_redacted_scenario(report_json), type=Report)

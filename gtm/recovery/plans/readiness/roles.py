@@ -82,6 +82,6 @@ def has_printed_role(world: World, plan: RecoveryPlan, hook: str) -> bool:
 
 
 def can_check_active_site(world: World, cluster: str) -> bool:
-    """An older agent sets no `GTM_SITE`, so the hook would take the primary for a broken standby."""
+    """A stored inventory may lack `sets_site`. Without `GTM_SITE`, a hook takes the primary for a standby."""
     inventory = world.hook_inventories.get(cluster)
     return inventory is not None and inventory.sets_site

@@ -108,7 +108,7 @@ def _replace_jwt_filters_with_ecds(
 ) -> dict[str, list[JwtAuthentication]]:
     """Put the fixed filters in place of the JWT filters, and return the configs of those."""
     filter_names = [http_filter.name for http_filter in connection_manager.http_filters]
-    # Managers of 0.2.0 do not mark the position, which is before RBAC.
+    # A stored assignment may not mark the position, which is before RBAC.
     position = next(
         (i for i, name in enumerate(filter_names) if name.startswith((JWT_FILTER, ACCESS_FILTER))), -1
     )
@@ -167,7 +167,7 @@ def _configure_host(
 ) -> None:
     """Configure the fixed filters on a virtual host, and add its requirements to `requirements_by_filter`.
 
-    The assignment's own per-route config stays, for connections that an older agent's listener still serves.
+    The assignment's own per-route config stays, for connections that a replaced listener still serves.
     """
     levels = list(_config_levels(host))
     used = {sets for _, sets, _ in levels}

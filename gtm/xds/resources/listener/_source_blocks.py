@@ -38,10 +38,8 @@ _ROOTS = (*_PRIVATE, ip_network("0.0.0.0/0"), ip_network("::/0"))
 _MAX_BLOCKS = 128
 """A root that would need more filter chains stays whole."""
 DESTINATION_RULE_PREFIX = "destination "
-"""Starts the name of a DENY rule that holds the policies of a route's destination. The Envoy cluster follows.
-
-An older agent enforces such a rule for all of the chain's destinations, which denies more and never less.
-"""
+"""Starts the name of a DENY rule that holds the policies of a route's destination. The Envoy cluster
+follows."""
 _Conditions = tuple[AccessCondition, ...]
 
 

@@ -223,8 +223,8 @@ def _metric_settings(
 ) -> Iterator[FilterChain]:
     """Yield a chain that matches no connection, and that asks the agent to add the port's metrics.
 
-    Loggers in the real chains would end sessions under an old bootstrap, and an older agent would send them
-    to an Envoy that lacks them.
+    Loggers in the real chains would end the sessions of a sidecar whose running pod keeps an old bootstrap.
+    Only the agent knows whether an Envoy has them.
     """
     if reporters := service.telemetry.of(mode).connection_metrics:
         callers = access.named_callers if (access := service.identity_access(port)) else ()

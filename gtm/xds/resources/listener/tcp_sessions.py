@@ -66,7 +66,8 @@ from gtm.xds.resources.proto import pack
 TCP_SESSIONS = "gtm.tcp_sessions"
 """Listed among a node's extensions by a bootstrap whose Envoy gets these listeners from its start."""
 SESSION_CAPABILITIES = frozenset({TCP_SESSIONS, names.INLINE_HANDSHAKE_WAIT, names.CONNECTS_BEFORE_HANDSHAKE})
-"""The extensions on which the rewrite depends."""
+"""The extensions on which the rewrite depends. A sidecar may lack the markers, because a running pod keeps
+its bootstrap, however old, and no incident reports it."""
 
 _CONFIG_PREFIX = "gtm.tcp/"
 _PROXY, _ACCESS = "gtm.tcp_proxy", "gtm.rbac"
