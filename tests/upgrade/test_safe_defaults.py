@@ -6,6 +6,7 @@ Each resource exists twice. The one in an `-early` namespace has its fix before 
 """
 
 import json
+import re
 from dataclasses import replace
 from pathlib import Path
 
@@ -29,6 +30,8 @@ pytestmark = [pytest.mark.faults, pytest.mark.integration, pytest.mark.timeout(1
 BEFORE, AFTER = 0, 1
 # The old agent of eu gets the calls of a new agent's gateways, and the new one those of an old agent's.
 AGENTS = ("agent-us", "agent-eu", "agent-ap")
+# An incident may also list an early resource as a part of the last change.
+_BLAMES_EARLY = re.compile(r'-early[\w-]*/\w+(: |")')
 
 
 async def test_an_upgrade_closes_only_unsafe_access_and_each_incidents_fix_works(tmp_path):
@@ -146,7 +149,7 @@ def find_report_problems(reports: list[str], unfixed: list[Case], noun: str) -> 
     ] + [
         f"needless {noun}: {text}"
         for text in closures
-        if "-early" in text or not any(case.namespace in text for case in unfixed)
+        if _BLAMES_EARLY.search(text) or not any(case.namespace in text for case in unfixed)
     ]
 
 
