@@ -17,7 +17,10 @@ from gtm.xds.sidecar.inbound import unpack_resources
 from tests.golden.render import assignment_of, published, rewritten_sidecar
 
 BEFORE = json.loads((Path(__file__).parent / "tcp_chains.json").read_text())
-CHANGED_ADMISSION = {"tcp-denied-address": ["port:5433 192.168.0.0"]}
+CHANGED_ADMISSION = {
+    "tcp-denied-address": ["port:5433 192.168.0.0"],
+    "old-bootstrap-single-active": ["port:15432"],  # the bootstrap is below the minimum version
+}
 
 
 def chain_digests(case):

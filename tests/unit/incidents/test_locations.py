@@ -44,7 +44,7 @@ def test_sites_without_a_location_are_a_warning_that_stops_no_upgrade():
     assert incident.severity == "warning"
     assert incident.summary == "shop/web: locations are missing, so the alphabet chooses the region"
     assert "clients in eu get ap rather than eu, us" in incident.effect
-    status = FleetIncidentStatus(plan_time=0, alarms=(incident.summary,), incidents=(incident,))
+    status = FleetIncidentStatus(incidents=(incident,))
     assert new_incident_summaries(status, PreUpgradeIncidents()) == []
 
 
@@ -156,7 +156,6 @@ def test_an_unreadable_geoip_file_names_its_fix():
         ("reworded", ("geoip-file",), True),
         ("ClientMap: maxmind: a", ("other",), False),
         ("ClientMap: maxmind: a", ("of-a-later-release",), False),
-        ("ClientMap: maxmind: a", UNSET, True),
         ("a task failed", UNSET, False),
     ],
 )

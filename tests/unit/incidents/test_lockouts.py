@@ -158,9 +158,9 @@ def test_a_health_change_reuses_the_result():
 
 
 def test_a_lockout_that_older_managers_omit_stops_no_upgrade():
-    baseline = incident_baseline(FleetIncidentStatus(plan_time=1, alarms=(), incidents=()))
+    baseline = incident_baseline(FleetIncidentStatus(incidents=()))
     (incident,) = incidents(policy(GET))
-    after = FleetIncidentStatus(plan_time=2, alarms=(), incidents=(incident,))
+    after = FleetIncidentStatus(incidents=(incident,))
     assert not new_incident_summaries(after, baseline)
 
 

@@ -37,7 +37,7 @@ def test_one_certificate_of_many_names_is_one_warning():
     assert (len(incident.services), incident.clusters) == (len(NAMES), ("fra", "nyc"))
     assert "goes to fra anyway" in incident.reaction
     assert [problem for problem, _ in fail_open_problems(compute_plan(world)[0])] == [incident.summary]
-    status = FleetIncidentStatus(plan_time=0, alarms=(), incidents=(incident,))
+    status = FleetIncidentStatus(incidents=(incident,))
     assert new_incident_summaries(status, PreUpgradeIncidents()) == []
 
 

@@ -51,5 +51,5 @@ def test_a_member_without_a_site_is_reported(members, facts, state, is_reported)
 
 def test_it_stops_no_upgrade():
     (incident,) = orphaned("us ap", CHART)
-    status = FleetIncidentStatus(plan_time=1.0, alarms=(), incidents=(incident,))
+    status = FleetIncidentStatus(incidents=(incident,))
     assert new_incident_summaries(status, PreUpgradeIncidents()) == []

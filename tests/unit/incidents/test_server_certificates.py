@@ -31,7 +31,7 @@ def incidents(world, kind, fields_by_process, now_s=80 * DAY_S):
     world = restore_world(world, heartbeats)
     every = compute_incidents(world, compute_plan(world)[0], LocalProcessHealth(unix_time_s=now_s))
     found = tuple(incident for incident in every if incident.kind == kind)
-    status = FleetIncidentStatus(plan_time=0, alarms=(), incidents=found)
+    status = FleetIncidentStatus(incidents=found)
     assert new_incident_summaries(status, PreUpgradeIncidents()) == []
     return found
 

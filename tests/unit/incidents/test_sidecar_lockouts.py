@@ -123,7 +123,7 @@ def test_a_standby_that_was_already_closed_stops_no_upgrade(state):
         long_unready = replace(record, unready_since=world.clock - 600)
         world = world.evolve(readiness=world.readiness.set(key, long_unready))
         found = compute_incidents(world, settle_and_plan(None, world)[1].plan, LocalProcessHealth())
-        return FleetIncidentStatus(plan_time=1, alarms=(), incidents=tuple(found))
+        return FleetIncidentStatus(incidents=tuple(found))
 
     # Older agents report no sidecars.
     baseline = incident_baseline(status(standby_fleet.checked(state(STRICT, injected=[]))))

@@ -12,7 +12,7 @@ def status_with(**start_by_cluster):
         )
         for name, start in start_by_cluster.items()
     )
-    return FleetIncidentStatus(plan_time=200, alarms=(), incidents=incidents)
+    return FleetIncidentStatus(incidents=incidents)
 
 
 def test_incidents_of_a_current_manager_are_known_only_by_their_ids():

@@ -17,6 +17,7 @@ from gtm.routing.explain import explain_service
 from gtm.routing.simulation.losses import after_loss
 from gtm.store import codec, keys
 from gtm.store.fold import restore_world
+from tests.support.alert_lines import alarms
 from tests.support.targets import (
     CDN,
     FRA1,
@@ -147,7 +148,7 @@ def test_explain_and_the_api_show_each_vote_as_plain_text():
     rows = views.cluster_views(world, plan)
     assert [(each["name"], each["healthy"]) for each in rows] == [("cdn", 1), ("fra", 1), ("nyc", 1)]
     assert cluster_lines(rows)["fra"] == "active, agent none, gateways none, endpoints 1/2 healthy"
-    (alert,) = views.alarms(world, plan, 0, etcd_connected=True)
+    (alert,) = alarms(world, plan, 0, etcd_connected=True)
     assert alert.startswith(f"shop/web: failing health checks in fra: {FRA1}.")
 
 

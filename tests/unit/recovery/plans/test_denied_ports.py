@@ -160,7 +160,7 @@ def test_the_plan_is_reported_but_only_another_reason_stops_an_upgrade(result, s
     found = compute_incidents(world, settle_and_plan(None, world)[1].plan)
     (incident,) = (each for each in found if each.kind in ("port-closed", "recovery-not-ready"))
     assert incident.kind == "recovery-not-ready"
-    after = FleetIncidentStatus(plan_time=1, alarms=(), incidents=(incident,))
+    after = FleetIncidentStatus(incidents=(incident,))
     assert bool(new_incident_summaries(after, PreUpgradeIncidents())) is stops
 
 
