@@ -3,6 +3,7 @@
 
 It needs a resource whose closure nobody has accepted, and gateways that keep ending that resource's calls in
 the way that the default does. An outage that already has an incident joins that one.
+A default can close access long after the last change, so that change is not blamed for the denied calls.
 """
 
 import dataclasses
@@ -13,6 +14,8 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from gtm.incidents._recent_changes import changes_before
+from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.wording import abbreviate_names, as_sentence
 from gtm.model.denials import Denial
 from gtm.model.document import GlobalService
@@ -21,6 +24,7 @@ from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan, Source, SourceKind
 from gtm.model.public_https import ListenersWithoutHttps, listeners_without_https
 from gtm.model.reason import Reason
+from gtm.model.recent_changes import RecentChange
 from gtm.model.world import World
 from gtm.policy.analysis.lockouts import ResourcesKey
 from gtm.policy.closed_access.private_ranges import find_denying_clusters
@@ -56,11 +60,14 @@ DENIALS_BY_CAUSE: Mapping[str, Sequence[Denial]] = {
 }
 """How gateways end the calls of each cause. They deny no call of a service for the other causes."""
 _STATUSES = {Denial.POLICY: 403, Denial.FORBIDDEN: 403, Denial.NOT_FOUND: 404, Denial.NO_ROUTE: 404}
+_UNREACHABLE_STATUS = 503
 _KINDS_OF_OUTAGES = {
     Denial.CLOSED: ("port-closed",),
     Denial.UNREACHABLE: ("service-errors", "service-down", "cluster-lost", "cluster-out"),
 }
 _MAX_ADVICE_LENGTH = 1000
+_UNEXPLAINED = "That does not explain the failures of"
+_REACTION = "gtm keeps this access closed, and moves no traffic because of it."
 
 
 class _Evidence(NamedTuple):
@@ -69,9 +76,12 @@ class _Evidence(NamedTuple):
     cluster: ClusterName
 
 
-def with_closed_access(incidents: Iterable[Incident], world: World, plan: RoutingPlan) -> list[Incident]:
+def with_closed_access(
+    incidents: Iterable[Incident], world: World, plan: RoutingPlan, facts: LocalProcessHealth
+) -> list[Incident]:
     result = {incident.id: incident for incident in incidents}
     statuses = {(name, each.status) for name, by in failing_callers(world).items() for each in by.values()}
+    causes = defaultdict[str, list[tuple[ClosedAccess, _Evidence]]](list)
     for closed, evidence in _denied(world, plan):
         warning = result.get(f"resource-warning/{closed.resource.key}")
         if closed.cause == "residency" and warning and warning.clusters:
@@ -79,12 +89,19 @@ def with_closed_access(incidents: Iterable[Incident], world: World, plan: Routin
         rest = []
         for each in evidence:
             if known := next((one for one in result.values() if _reports(one, each, statuses)), None):
-                result[known.id] = _joined(known, closed)
+                causes[known.id].append((closed, each))
             else:
                 rest.append(each)
         if rest and closed.incident_id not in result:
             services = sorted({each.service for each in rest})
             result[closed.incident_id] = _incident(closed, services, {each.cluster for each in rest})
+    for known in [result[each] for each in causes if each in result]:
+        closures = [closed for closed, _ in causes[known.id]]
+        if known.kind == "service-errors":
+            unexplained = _unexplained_services(known, [each for _, each in causes[known.id]], statuses)
+            result[known.id] = _explained(known, closures, unexplained, changes_before(known, world, facts))
+        else:
+            result[known.id] = replace(known, next_step=_with_fixes(known.next_step, closures))
     for closed in _outside_private_ranges(world):
         result[closed.incident_id] = _incident(closed, (), closed.clusters)
     return list(result.values())
@@ -161,12 +178,51 @@ def _reports(incident: Incident, evidence: _Evidence, failing_statuses: set[tupl
     return incident.kind in _KINDS_OF_OUTAGES.get(evidence.denial, ())
 
 
-def _joined(incident: Incident, closed: ClosedAccess) -> Incident:
+def _unexplained_services(
+    incident: Incident, evidence: Sequence[_Evidence], failing_statuses: set[tuple[str, int]]
+) -> list[ServiceName]:
+    """Return the incident's services that have no denied calls, or that also fail with another status."""
+    denied = {(each.service, _STATUSES.get(each.denial, _UNREACHABLE_STATUS)) for each in evidence}
+    explained = {name for name, _ in denied} - {name for name, _ in failing_statuses - denied}
+    return [name for name in incident.services if name not in explained]
+
+
+def _explained(
+    incident: Incident,
+    closures: Sequence[ClosedAccess],
+    unexplained: Sequence[ServiceName],
+    changes: Sequence[RecentChange],
+) -> Incident:
+    """Lead with the fixes. The incident's own advice stays only for the failures that they do not explain."""
+    next_step = _with_fixes("", closures)
+    if unexplained:
+        # An incident that waits for proof of a recovery is the previous one, which has the fixes already.
+        if _UNEXPLAINED in incident.next_step:
+            return incident
+        rest = f"{_UNEXPLAINED} {abbreviate_names(unexplained)}. {incident.next_step}"
+        return replace(incident, next_step=f"{next_step} {rest}")
+    resources = {str(closed.resource.key) for closed in closures}
+    for change in changes:
+        if written := sorted(resources.intersection(change.resources)):
+            next_step += (
+                f" Audit record {change.record} wrote {abbreviate_names(written)}. "
+                f"{change.remedy}, if that change was a mistake."
+            )
+            break
+    return replace(incident, summary=_summary(closures[0]), reaction=_REACTION, next_step=next_step)
+
+
+def _with_fixes(next_step: str, closures: Iterable[ClosedAccess]) -> str:
     """Only the first few resources get a sentence, because a cluster can have a thousand."""
-    advice = f"{closed.resource.key}: {closed.message}. {as_sentence(describe_fix(closed))}"
-    if advice in incident.next_step or len(incident.next_step) > _MAX_ADVICE_LENGTH:
-        return incident
-    return replace(incident, next_step=f"{incident.next_step} {advice}".lstrip())
+    for closed in closures:
+        advice = f"{_summary(closed)}. {as_sentence(describe_fix(closed))}"
+        if advice not in next_step and len(next_step) <= _MAX_ADVICE_LENGTH:
+            next_step = f"{next_step} {advice}".lstrip()
+    return next_step
+
+
+def _summary(closed: ClosedAccess) -> str:
+    return f"{closed.resource.key}: {closed.message}"
 
 
 def _incident(
@@ -178,10 +234,10 @@ def _incident(
         id=closed.incident_id,
         kind=INCIDENT_KIND,
         severity=IncidentSeverity.CRITICAL,
-        summary=f"{closed.resource.key}: {closed.message}",
+        summary=_summary(closed),
         services=tuple(services),
         clusters=tuple(names),
         effect=f"The gateways of {abbreviate_names(names)} have denied {calls} in the last 3 minutes.",
-        reaction="gtm keeps this access closed, and moves no traffic because of it.",
+        reaction=_REACTION,
         next_step=as_sentence(describe_fix(closed)),
     )

@@ -140,7 +140,7 @@ def compute_incidents(
     known_ids = {incident.id for incident in incidents}
     incidents = [
         incident if is_connected or incident.id in known_ids else _as_last_known(incident)
-        for incident in with_closed_access(incidents, world, plan)
+        for incident in with_closed_access(incidents, world, plan, process_facts)
     ]
     unique = {incident.id: with_never_worked(incident, world, plan) for incident in incidents}
     ordered = sorted(_with_unix_start_times(unique.values(), world, process_facts), key=_urgency)

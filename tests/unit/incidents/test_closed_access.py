@@ -13,6 +13,7 @@ from gtm.incidents.facts import LocalProcessHealth
 from gtm.installer.incident_baseline import FleetIncidentStatus, PreUpgradeIncidents, new_incident_summaries
 from gtm.model.denials import Denial
 from gtm.model.ids import ServiceKey
+from gtm.model.recent_changes import RecentChange
 from gtm.model.report import GatewayStatus
 from gtm.model.signals import RESPONSES_SHARD, ResponseSample, SignalReport
 from gtm.policy.analysis.rules import analyze
@@ -123,11 +124,9 @@ def test_residency_is_blamed_only_where_it_blocks_a_failover():
     assert not found("eu", ap=0, eu=0)
 
 
-def test_an_outage_with_an_incident_gets_no_second_one():
-    case, service = CASES["caller-identity"], "identity/web"
-
-    def with_outage(status):
-        sample = ResponseSample(
+def failing_after_change(world, status_by_service):
+    samples = tuple(
+        ResponseSample(
             service=service,
             window_s=30,
             usual_per_s=10,
@@ -136,12 +135,47 @@ def test_an_outage_with_an_incident_gets_no_second_one():
             status=status,
             changes=(7,),
         )
-        world = denying(fleet(case, service), Denial.POLICY, service)
-        return restore_world(world, {keys.signals("eu", RESPONSES_SHARD): SignalReport(responses=(sample,))})
+        for service, status in status_by_service.items()
+    )
+    return restore_world(world, {keys.signals("eu", RESPONSES_SHARD): SignalReport(responses=samples)})
+
+
+def test_an_outage_with_an_incident_gets_no_second_one():
+    case, service = CASES["caller-identity"], "identity/web"
+
+    def with_outage(status):
+        return failing_after_change(denying(fleet(case, service), Denial.POLICY, service), {service: status})
 
     assert naming(with_outage(403), "caller-identity") == [f"service-errors/{service}"]
     assert naming(with_outage(500), "caller-identity") == [f"access-closed/caller-identity/{case.name}"]
     assert f"service-errors/{service}" in {each.id for each in all_incidents(with_outage(500))}
+
+
+def outage_after_writing(resource, other_statuses=()):
+    world = denying(fleet(CASES["caller-identity"], "identity/web"), Denial.POLICY, "identity/web")
+    world = failing_after_change(world, {"identity/web": 403, **dict(other_statuses)})
+    change = RecentChange(record=7, resources=(resource,), plan_time=world.clock)
+    (outage,) = (each for each in all_incidents(world, recent_changes=[change]) if "web" in each.id)
+    return outage
+
+
+@pytest.mark.parametrize("wrote_policy", [False, True])
+def test_an_outage_leads_with_the_fix_and_undoes_only_a_change_of_that_resource(wrote_policy):
+    policy = CASES["caller-identity"].name
+    outage = outage_after_writing(policy if wrote_policy else "GlobalService/identity/web")
+    assert outage.summary.startswith(f"{policy}: ")
+    assert outage.next_step.startswith(f"{policy}: ")
+    before_undo, undo, _ = outage.next_step.partition("gtm rollback 7")
+    assert "accept-closed: caller-identity" in before_undo
+    assert bool(undo) == wrote_policy
+
+
+def test_a_change_stays_the_suspect_for_the_services_that_closed_access_does_not_explain():
+    outage = outage_after_writing("GlobalService/shop/web", {"shop/web": 500})
+    fix, _, rest = outage.next_step.partition("That does not explain the failures of shop/web.")
+    assert "accept-closed: caller-identity" in fix
+    assert "rollback" not in fix
+    assert "gtm rollback 7" in rest
 
 
 def test_a_scanner_pages_only_until_the_cluster_lists_its_callers():
