@@ -44,6 +44,7 @@ from gtm.model.ledger import (
 )
 from gtm.model.locality import Coordinates, Locality
 from gtm.model.override import Action, ClearedOverrides, Override
+from gtm.model.release import MINIMUM_VERSION
 from gtm.model.report import (
     ClusterProfile,
     EndpointAddress,
@@ -115,7 +116,7 @@ def service(name: str, *hosts: str, namespace: str = "shop") -> GlobalService:
     )
 
 
-def heartbeat(sequence: int = 1) -> WitnessHeartbeat:
+def heartbeat(sequence: int = 1, version: str = MINIMUM_VERSION) -> WitnessHeartbeat:
     """A heartbeat of a witness that may vote."""
     return WitnessHeartbeat(
         instance="i-1",
@@ -123,7 +124,7 @@ def heartbeat(sequence: int = 1) -> WitnessHeartbeat:
         round=7,
         connected_round=7,
         wall_time_s=1_700_000_000.25,
-        version="0.1.0",
+        version=version,
     )
 
 
@@ -283,9 +284,9 @@ def reported_records() -> dict[str, StoreRecord]:
         since_s=10.0,
     )
     return {
-        "witnesses/eu-1/heartbeat": heartbeat(),
+        "witnesses/eu-1/heartbeat": heartbeat(version="0.1.0"),
         "witnesses/manager-1/heartbeat": replace(
-            heartbeat(),
+            heartbeat(version="0.1.0"),
             roles=("manager", "dns"),
             identity_from_s=1_700_000_000.0,
             identity_until_s=1_700_003_600.0,

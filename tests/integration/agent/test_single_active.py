@@ -316,8 +316,14 @@ async def test_an_address_rule_holds_through_a_gate_and_a_detour(fleet, stack):
     for site in (fleet.eu, fleet.us):
         await eventually(partial(is_denied, site.address, site.ingress, from_eu, sni), "the policy applies")
     call = partial(answers, fleet.us.address, fleet.db_port)
+
+    async def is_port_restricted():
+        return await call(source="127.0.0.9") == ""
+
+    # The port has its own listener, which Envoy updates separately from the ingress listener.
+    await eventually(is_port_restricted, "the policy applies to the port")
     await eventually(partial(call, source="127.0.0.8"), "an allowed caller reaches the other cluster")
-    assert await call(source="127.0.0.9") == ""
+    assert await is_port_restricted()
     from_eu.set_alpn_protocols([checked_alpn("")])
     assert await answers(fleet.us.address, fleet.us.ingress, from_eu, sni) == "eu"
 

@@ -39,7 +39,7 @@ async def gtm(tmp_path):
         async def run(line, code=0, stdin=""):
             await stage.settled(node)
             ran = await command(*line.split(), stdin=stdin)
-            assert ran.code == code, ran
+            assert ran.code == code, ran.out + ran.err
             return ran
 
         async with running(node):
