@@ -41,7 +41,7 @@ from gtm.routing.calls import failing_callers
 _BY_POLICY, _LOST_ROUTE = (Denial.POLICY, Denial.CLOSED), (Denial.NO_ROUTE, Denial.NOT_FOUND)
 DENIALS_BY_CAUSE: Mapping[str, Sequence[Denial]] = {
     "private-port": (Denial.NOT_FOUND,),
-    "private-route": _LOST_ROUTE,
+    "private-route": (*_LOST_ROUTE, Denial.SKIPPED_RULE),
     "gateway-selector": _LOST_ROUTE,
     "missing-gateway": _LOST_ROUTE,
     "gateway-restriction": (Denial.FORBIDDEN, Denial.CLOSED),
@@ -59,7 +59,13 @@ DENIALS_BY_CAUSE: Mapping[str, Sequence[Denial]] = {
     "residency": (Denial.UNREACHABLE,),
 }
 """How gateways end the calls of each cause. They deny no call of a service for the other causes."""
-_STATUSES = {Denial.POLICY: 403, Denial.FORBIDDEN: 403, Denial.NOT_FOUND: 404, Denial.NO_ROUTE: 404}
+_STATUSES = {
+    Denial.POLICY: 403,
+    Denial.FORBIDDEN: 403,
+    Denial.NOT_FOUND: 404,
+    Denial.NO_ROUTE: 404,
+    Denial.SKIPPED_RULE: 404,
+}
 _UNREACHABLE_STATUS = 503
 _KINDS_OF_OUTAGES = {
     Denial.CLOSED: ("port-closed",),

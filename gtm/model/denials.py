@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Names the ways in which a gateway itself ends a call. An endpoint's response is never among them."""
+"""Names the ways in which a gateway denies a call. Only `SKIPPED_RULE` involves an endpoint's response."""
 
 from enum import StrEnum
 
@@ -15,6 +15,8 @@ class Denial(StrEnum):
     """A route responded with another error, or injected a fault."""
     NO_ROUTE = "no-route"
     """No route of a known host matched."""
+    SKIPPED_RULE = "skipped-rule"
+    """An external client skipped a rule, and a later route's endpoint responded with 404."""
     CLOSED = "closed"
     """A TCP or TLS connection had no destination that admits its caller."""
     UNREACHABLE = "unreachable"

@@ -48,7 +48,8 @@ class Match:
     """Conditions that must all match. `claims` apply to validated tokens, on the public listener only.
 
     `on_egress_listener` and `on_public_listener` select the listeners. `called_service_ports` are the service
-    ports that in-cluster callers must have used; empty means all.
+    ports that in-cluster callers must have used; empty means all. `is_skipped` means that only a private
+    destination keeps the match off the public listener.
     """
 
     path: TextMatch | None = None
@@ -60,6 +61,7 @@ class Match:
     on_egress_listener: bool = True
     on_public_listener: bool = True
     called_service_ports: frozenset[int] = frozenset()
+    is_skipped: bool = False
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -70,7 +70,7 @@ class Case:
     finding: tuple[str, str] | None = None
     """The resource that gtm must name while the fix is missing, and some words of the fix."""
     has_incident: bool = True
-    """False if a default route serves the callers that lose their route, so that no gateway denies a call."""
+    """False if a default route serves the callers of a detached route, so that no gateway denies a call."""
 
     @property
     def host(self) -> str:
@@ -158,7 +158,6 @@ def private_route(case: Case, web_path: str = "/web") -> None:
 
 def route_and_default(case: Case) -> None:
     private_route(case, "/")
-    case.has_incident = False
 
 
 def path_rule(case: Case) -> None:

@@ -45,7 +45,11 @@ def restrict_http_rules(
     def restrict(rule: HttpRoutingRule) -> HttpRoutingRule:
         if not any(private_targets(rule, service, port_id, public_ports)):
             return rule
-        return replace(rule, matches=tuple(replace(each, on_public_listener=False) for each in rule.matches))
+        matches = (
+            replace(each, on_public_listener=False, is_skipped=True) if each.on_public_listener else each
+            for each in rule.matches
+        )
+        return replace(rule, matches=tuple(matches))
 
     restricted = tuple(replace(group, rules=tuple(map(restrict, group.rules))) for group in groups)
     return groups if restricted == groups else restricted

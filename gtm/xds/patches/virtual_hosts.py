@@ -24,7 +24,7 @@ from gtm.xds.patches.scoped_filters import enable_scoped_filter
 from gtm.xds.resources.http_filters.policy_bypass import TUNNEL_ROUTE
 from gtm.xds.resources.listener.filter_inspection import is_protected_filter
 from gtm.xds.resources.multi_port import LOOP_GUARD_ROUTE
-from gtm.xds.resources.names import ListenerName
+from gtm.xds.resources.names import SKIPPED_RULE_STATS, ListenerName
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
 
 _ACTIONS = {"ROUTE": "route", "REDIRECT": "redirect", "DIRECT_RESPONSE": "direct_response"}
@@ -200,10 +200,14 @@ def _apply_to_routes(host: route_components_pb2.VirtualHost, patch: Patch) -> st
     has_route_match = _route_match(patch) is not None
     if has_route_match and not matches and patch.operation != "ADD":
         return None
+    # A route that came between a counting copy and its original would take some of the original's requests.
+    originals = [
+        index for index in matches if host.routes[index].stat_prefix != SKIPPED_RULE_STATS
+    ] or matches
     index_by_operation = {
         "INSERT_FIRST": min_index,
         "INSERT_BEFORE": matches[0] if has_route_match and matches else min_index,
-        "INSERT_AFTER": matches[0] + 1 if has_route_match and matches else len(host.routes),
+        "INSERT_AFTER": originals[0] + 1 if has_route_match and matches else len(host.routes),
     }
     host.routes.insert(index_by_operation.get(patch.operation, len(host.routes)), patch.value)
     return ""

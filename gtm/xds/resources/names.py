@@ -20,6 +20,9 @@ A workload's path, which can also follow a semicolon, starts with a slash."""
 FORWARDING_ROUTE = "forward/"
 """Starts the name of each ingress route that follows the plan."""
 
+SKIPPED_RULE_STATS = "skipped_rule"
+"""The `stat_prefix` of the public routes that take the requests of a skipped rule."""
+
 HOPS_HEADER = "x-gtm-hops"
 """One character for each egress or public listener that the request has entered."""
 

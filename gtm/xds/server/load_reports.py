@@ -20,7 +20,7 @@ The same reports carry the attempts at the cluster's own endpoints (gtm.xds.gate
 
 import math
 from collections import defaultdict
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import zip_longest
 from typing import Any, NamedTuple
@@ -70,6 +70,8 @@ _LISTENER_STATS = {
 }
 """The statistics reported for each listener. Envoy excludes readiness probes from the request count."""
 _CLIENTS_COUNTER = f"{names.locality_virtual_cluster('')}.upstream_rq_completed"
+_SKIPPED = "gtm.requests.skipped_rule"
+_SKIPPED_COUNTER = f".route.{names.SKIPPED_RULE_STATS}.upstream_rq_404"
 _EJECTED, _EJECTIONS = "gtm.outliers.ejected", "gtm.outliers.ejections"
 _OUTLIERS = {
     _EJECTED: ".outlier_detection.ejections_active",
@@ -180,6 +182,7 @@ def render_stats_sink(*, node_id: str, sink_envoy_cluster: str, interval_s: floa
                 "matchers": [
                     _conversion_rule(_OFFERED, suffix=_COUNTER),
                     _conversion_rule(_CLIENTS, suffix=_CLIENTS_COUNTER),
+                    _conversion_rule(_SKIPPED, suffix=_SKIPPED_COUNTER),
                     *(_conversion_rule(metric, suffix=name) for metric, name in _OUTLIERS.items()),
                     _conversion_rule(_LATENCY, prefix=LATENCY_STAT),
                     _conversion_rule(_ERRORS, prefix=ERRORS_STAT),
@@ -260,8 +263,15 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
         workers=max((point.as_int for _, point in _data_points(export_request, [_WORKERS])), default=0),
         ejecting_egress_clusters=_read_ejecting_egress_clusters(export_request),
         denied_ports=read_denied_ports(counters),
-        denials=frozenset(read_denials(failures)),
+        denials=frozenset((*read_denials(failures), *_read_skipped_rules(export_request))),
     )
+
+
+def _read_skipped_rules(export_request: _Export) -> Iterator[tuple[Denial, ServiceName]]:
+    for _, point in _data_points(export_request, [_SKIPPED]):
+        service = names.virtual_host_service(_tags(point).get(_VIRTUAL_HOST_TAG, ""))
+        if service is not None and point.as_int > 0:
+            yield Denial.SKIPPED_RULE, str(service)
 
 
 @dataclass(slots=True)

@@ -175,3 +175,39 @@ async def test_only_the_calls_that_a_default_denies_open_its_incident(tmp_path):
 
             await made.until(is_published, "the incident's fix works")
         await database.close()
+
+
+async def test_a_404_opens_the_incident_only_for_a_request_that_skipped_a_rule(tmp_path):
+    def rule(destination, **uri):
+        return {"match": [{"uri": uri}], "route": [{"destination": {"host": destination}}]}
+
+    rules = [rule("web", prefix="/cart/help"), rule("cart", prefix="/cart"), rule("web", prefix="/")]
+    route = resource("VirtualService", "shop/web", {"hosts": ["web"], "http": rules})
+    async with stage(tmp_path) as made, made.manager() as manager, aiohttp.ClientSession() as session:
+        scene = Scene(made, manager, session)
+        await scene.store(
+            route,
+            resource("GlobalService", "shop/cart", {"ports": [HTTP]}),
+            resource("AuthorizationPolicy", "shop/admin", DENY_ADMIN),
+        )
+
+        async def call(path, status):
+            for backend in made.backends:
+                backend.status = status
+            assert await scene.status("public", HOST, path) == status
+
+        async def unrelated_calls():
+            await call("/cart", 200)
+            await call("/other", 404)
+            await call("/cart/help", 404)
+            await call("/admin", 403)  # Its denial shows that the agent has reported these calls.
+
+        async with made.agent(), made.envoy():
+            await made.answered_by("b0", "b1")
+            await scene.until(lambda: scene.denied, unrelated_calls)
+            assert (scene.denied, scene.incidents) == ({("policy", "shop/web")}, {})
+
+            await scene.until(lambda: scene.incidents, lambda: call("/cart/7?full=1", 404))
+            incident = scene.incidents["private-route/VirtualService/shop/web"]
+            assert (incident.severity, incident.services) == ("critical", ("shop/web",))
+            assert "list `mesh` and a Gateway" in incident.next_step

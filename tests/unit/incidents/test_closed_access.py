@@ -81,7 +81,7 @@ def naming(world, cause):
     ("cause", "service", "denials"),
     [
         ("private-port", "port/web", {"not-found"}),
-        ("private-route", "route/web", {"not-found", "no-route"}),
+        ("private-route", "route/web", {"not-found", "no-route", "skipped-rule"}),
         ("missing-gateway", "missing/web", {"not-found", "no-route"}),
         ("gateway-restriction", "mutual/web", {"forbidden", "closed"}),
         ("https-only", "secure/web", {"forbidden"}),

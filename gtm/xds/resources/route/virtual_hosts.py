@@ -9,6 +9,7 @@ adds the settings of HTTP filters.
 import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
+from typing import NamedTuple
 
 from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2, route_pb2
@@ -44,7 +45,7 @@ from gtm.xds.resources.names import (
     ListenerName,
 )
 from gtm.xds.resources.proto import as_field, boolean
-from gtm.xds.resources.route import loops, retry_policy, route_actions
+from gtm.xds.resources.route import loops, retry_policy, route_actions, skipped_rules
 from gtm.xds.resources.route.domain_matchers import AuthorityMatchers, select_domains
 from gtm.xds.resources.route.restricted_hosts import restrict_clients
 
@@ -337,34 +338,52 @@ def _virtual_host(
     return host
 
 
-_RulesByAuthority = list[tuple[AuthorityMatchers, list[tuple[HttpRoutingRule, Match]]]]
-"""Groups of (rule, match) pairs, each with the matchers that select its hosts. No matchers means all."""
+class _ApplicableRules(NamedTuple):
+    groups: list[tuple[AuthorityMatchers, list[tuple[HttpRoutingRule, Match, int]]]]
+    """Groups of (rule, match, number of `skipped` before it), each with the matchers that select its hosts.
+    No matchers means all."""
+    skipped: list[route_components_pb2.RouteMatch]
+    """The conditions of the rules that external clients skip, in order."""
 
 
-def _applicable_rules(context: HostContext, domains: tuple[str, ...]) -> _RulesByAuthority:
+def _applicable_rules(context: HostContext, domains: tuple[str, ...]) -> _ApplicableRules:
     service, port = context.service, context.port
     is_egress = context.listener is ListenerName.EGRESS
-    groups: _RulesByAuthority = []
+    # The statistics of an attached host name no service.
+    counts_skipped = not (is_egress or context.is_attached_host)
+    rules = _ApplicableRules([], [])
     for host_rules in port.http_routes:
         matched_domains = [domain for domain in domains if domain in host_rules.hosts]
-        matches = [
-            (wildcard_hosts.restrict_rule(rule, service, port, is_egress=is_egress), match)
-            for rule in host_rules.rules
-            for match in rule.matches
-            if _applies_on_listener(match, context.listener, port.number)
-        ]
-        if matched_domains and matches:
-            groups += [(matchers, matches) for matchers in select_domains(matched_domains, domains)]
-    return groups
+        if not matched_domains:
+            continue
+        authorities, matches = select_domains(matched_domains, domains), []
+        for rule in host_rules.rules:
+            for match in rule.matches:
+                if _applies_on_listener(match, context.listener, port.number):
+                    restricted = wildcard_hosts.restrict_rule(rule, service, port, is_egress=is_egress)
+                    matches.append((restricted, match, len(rules.skipped)))
+                elif match.is_skipped and counts_skipped:
+                    for matchers in authorities:
+                        rules.skipped.extend(skipped_rules.skipped_conditions(match, matchers))
+        if matches:
+            rules.groups.extend((matchers, matches) for matchers in authorities)
+    return rules
 
 
-def _outbound_routes(context: HostContext, rule_groups: _RulesByAuthority) -> bytes:
+def _outbound_routes(context: HostContext, rules: _ApplicableRules) -> bytes:
     """Serialise a partial virtual host with the routes of these rules."""
     host = route_components_pb2.VirtualHost()
-    for authority_matchers, matches in rule_groups:
+
+    def add_routes(rule: HttpRoutingRule, match: Match, skipped_count: int) -> None:
+        own = route_components_pb2.VirtualHost() if skipped_count else host
+        _add_rule_routes(own, context, rule, match)
+        if skipped_count:
+            host.routes.extend(skipped_rules.with_counting_copies(own.routes, rules.skipped[:skipped_count]))
+
+    for authority_matchers, matches in rules.groups:
         first_index = len(host.routes)
-        for rule, match in matches:
-            _add_rule_routes(host, context, rule, match)
+        for rule, match, skipped_count in matches:
+            add_routes(rule, match, skipped_count)
         if authority_matchers or context.port.is_additional:
             # Do not fall through to the routes of other hosts or ports.
             unmatched = _direct_response("unmatched", _NOT_FOUND, "no route matches this request\n")
@@ -375,7 +394,7 @@ def _outbound_routes(context: HostContext, rule_groups: _RulesByAuthority) -> by
         for route in host.routes[first_index:]:
             route.match.headers.extend(authority_matchers)
     else:
-        _add_rule_routes(host, context, _DEFAULT_RULE, Match())
+        add_routes(_DEFAULT_RULE, Match(), len(rules.skipped))
     return bytes(host.SerializeToString())
 
 
