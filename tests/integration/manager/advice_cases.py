@@ -69,6 +69,13 @@ def fleet(**routing):
     return with_services(worlds.world(healthy=dict.fromkeys(TWO, 10)), WEB, DB, CART, **routing)
 
 
+def old_agent():
+    world = single.fleet()
+    return world.evolve(
+        heartbeats=world.heartbeats.set("eu", replace(world.heartbeats["eu"], version="0.7.0"))
+    )
+
+
 def large_fleet():
     return with_services(fleet(), *(ServiceKey("shop", f"app{number}") for number in range(10)))
 
@@ -231,6 +238,7 @@ CASES = [
     Case("impaired", impaired, "35.0 %", moves_to="us"),
     Case("agent-silent", partial(simulated, "stop", "eu"), moves_to="us"),
     Case("process-down", partial(simulated, "stop", "m2")),
+    Case("version-too-old", old_agent, "0.7.0"),
     Case("deletion-pending", large_fleet, deleted_keys=_SERVICE_KEYS),
     Case(
         "rollout-paused",
