@@ -215,7 +215,9 @@ def test_the_manual_lists_every_cause():
     page = Path(__file__).parents[3].joinpath("docs/operations/security.md").read_text()
     section = page.partition("## Closed access")[2].partition("\n## ")[0]
     documented = {line.split("`")[1] for line in section.splitlines() if line.startswith("| `")}
-    assert documented == {*CASES, *REJECTED_WHEN_NEW, "unlisted-ports"} >= DENIALS_BY_CAUSE.keys()
+    # The tests in tests/unit/policy/closed_access have the resources for these causes.
+    others = {"unlisted-ports", "any-identity", "service-claims", "gateway-connections"}
+    assert documented == {*CASES, *REJECTED_WHEN_NEW, *others} >= DENIALS_BY_CAUSE.keys()
 
 
 @pytest.mark.parametrize(
