@@ -19,7 +19,7 @@ from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.wording import abbreviate_names, as_sentence
 from gtm.model.denials import Denial
 from gtm.model.document import GlobalService
-from gtm.model.ids import ClusterName, ServiceName
+from gtm.model.ids import ClusterName, ServiceKey, ServiceName
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan, Source, SourceKind
 from gtm.model.public_https import ListenersWithoutHttps, listeners_without_https
@@ -59,6 +59,11 @@ DENIALS_BY_CAUSE: Mapping[str, Sequence[Denial]] = {
     "residency": (Denial.UNREACHABLE,),
 }
 """How gateways end the calls of each cause. They deny no call of a service for the other causes."""
+_OF_LOCAL_CALLERS = frozenset({"caller-identity", "caller-address", "caller-gateway"})
+_OF_CLIENTS = frozenset(
+    {"private-port", "private-route", "client-gateway", "gateway-claims", "service-claims", "https-only"}
+)
+"""The denials of the other listener say nothing about these causes. They are often intended."""
 _STATUSES = {
     Denial.POLICY: 403,
     Denial.FORBIDDEN: 403,
@@ -131,7 +136,8 @@ def _denied(world: World, plan: RoutingPlan) -> Iterator[tuple[ClosedAccess, lis
             _Evidence(denial, service, cluster)
             for service in map(str, closed.services)
             for denial in DENIALS_BY_CAUSE.get(closed.cause, ())
-            for cluster in by_service.get((denial, service), ())
+            for name in _reported_names(denial, closed.cause, world, service)
+            for cluster in by_service.get((name, service), ())
             if not closed.clusters or cluster in closed.clusters
             if closed.cause != "residency" or _needs_forbidden_cluster(plan, service, cluster)
         ]
@@ -143,6 +149,18 @@ def _denied(world: World, plan: RoutingPlan) -> Iterator[tuple[ClosedAccess, lis
             ]
         if evidence and has_local_callers(closed, world.services):
             yield closed, evidence
+
+
+def _reported_names(denial: Denial, cause: str, world: World, name: ServiceName) -> list[str]:
+    """Return the names under which agents report the denials that this cause can explain."""
+    if cause not in _OF_LOCAL_CALLERS:
+        listeners = ["public"] if cause in _OF_CLIENTS else ["public", "egress"]
+        return [denial.at(listener) for listener in ("", *listeners)]
+    service = world.global_services().get(ServiceKey.parse(name))
+    may_be_public = service and service.spec.hosts and not all(port.is_http for port in service.spec.ports)
+    if denial is Denial.CLOSED and may_be_public:
+        return []  # These may be the strangers that a public port's allow-list keeps out.
+    return [denial.at(""), denial.at("egress")]
 
 
 @lru_cache(maxsize=2)

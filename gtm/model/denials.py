@@ -21,3 +21,7 @@ class Denial(StrEnum):
     """A TCP or TLS connection had no destination that admits its caller."""
     UNREACHABLE = "unreachable"
     """The destination had no endpoint, or accepted no connection."""
+
+    def at(self, listener: str) -> str:
+        """Return the name under which an agent reports this denial. `listener` is empty if it is unknown."""
+        return f"{self}@{listener}" if listener else str(self)

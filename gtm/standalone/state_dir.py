@@ -11,9 +11,10 @@ from pathlib import Path
 from gtm.api.auth.tokens import PREFIX, new_token
 from gtm.dns.publish.lease import PublisherIdentity
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.encoding import read_text
 
 DATABASE, TOKEN = "state.db", "token"
-_TOKEN = re.compile(rf"{PREFIX}[\w-]{{43}}".encode())
+_TOKEN = re.compile(rf"{PREFIX}[\w-]{{43}}", re.ASCII)
 _MAX_PATH_BYTES = 450
 """SQLite cannot open a database whose path is longer than about 500 bytes."""
 
@@ -54,9 +55,9 @@ def load_token(state_dir: Path) -> str:
     path = state_dir / TOKEN
     try:
         if path.exists() and not path.stat().st_mode & 0o077:
-            saved = path.read_bytes().strip()
+            saved = read_text(path, "replace").strip()
             if _TOKEN.fullmatch(saved):
-                return saved.decode()
+                return saved
         token, _ = new_token()
         path.unlink(missing_ok=True)
         with os.fdopen(os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as file:

@@ -9,7 +9,6 @@ from collections import Counter, deque
 from collections.abc import Hashable, Iterable
 from typing import Generic, TypeVar
 
-from gtm.model.denials import Denial
 from gtm.model.ids import ServiceName
 
 _Key = TypeVar("_Key", bound=Hashable)
@@ -33,9 +32,9 @@ class RepeatedDenials:
 
     def __init__(self) -> None:
         self._ports = _Repeated[int](window_reports=12, min_reports=3)
-        self._calls = _Repeated[tuple[Denial, ServiceName]](window_reports=36, min_reports=2)
+        self._calls = _Repeated[tuple[str, ServiceName]](window_reports=36, min_reports=2)
 
-    def record(self, ports: frozenset[int], calls: frozenset[tuple[Denial, ServiceName]]) -> bool:
+    def record(self, ports: frozenset[int], calls: frozenset[tuple[str, ServiceName]]) -> bool:
         """Add one load report, and return whether the result has changed."""
         before = self._ports.keys, self._calls.keys
         self._ports.record(ports)

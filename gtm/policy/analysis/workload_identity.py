@@ -74,7 +74,7 @@ def unenforced_policy_alerts(world: World) -> list[str]:
     listed = join_names(keys, _MAX_LISTED)
     alert = (
         f"workload identity is not enforced for {listed}. Any caller in the same cluster passes their "
-        f"identity checks. To fix this, {_ENFORCE_HINT}"
+        f"identity checks, but other clusters deny one without a certificate. To fix this, {_ENFORCE_HINT}"
     )
     return [alert]
 

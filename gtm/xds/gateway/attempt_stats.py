@@ -151,7 +151,7 @@ def _call_logger(
 
 
 @lru_cache(maxsize=1 << 8)
-def with_response_stats(resource: Resource) -> Resource:
+def with_response_stats(resource: Resource, *, by_listener: bool) -> Resource:
     """Count the failed and abandoned calls of the egress and public listeners by virtual host."""
     is_no_probe = AccessLogFilter()
     is_no_probe.not_health_check_filter.SetInParent()
@@ -160,14 +160,15 @@ def with_response_stats(resource: Resource) -> Resource:
         _status_filter(ComparisonFilter.EQ, 0),
         _grpc_failure_filter(_GRPC_NOT_OK),
     )
-    logger = _call_logger(response_stats.STAT, response_stats.FORMAT_BY_TAG, _all(failed, is_no_probe))
     message = listener_pb2.Listener.FromString(resource.body)
     changed = False
     for network_filter in (entry for chain in message.filter_chains for entry in chain.filters):
         manager = hcm_pb2.HttpConnectionManager()
         is_http = network_filter.typed_config.Unpack(manager)
         if is_http and manager.stat_prefix in (ListenerName.EGRESS, ListenerName.PUBLIC):
-            manager.access_log.append(logger)
+            listener_tag = {denial_stats.LISTENER_TAG: manager.stat_prefix} if by_listener else {}
+            tags = response_stats.FORMAT_BY_TAG | listener_tag
+            manager.access_log.append(_call_logger(response_stats.STAT, tags, _all(failed, is_no_probe)))
             network_filter.typed_config.CopyFrom(pack(manager))
             changed = True
     return make_resource(LISTENER, resource.name, message) if changed else resource

@@ -23,6 +23,7 @@ from gtm.xds.resources.listener.http_limits import CONNECTION_BUFFER_BYTES
 from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS
 from gtm.xds.resources.names import (
     BACKEND_TRAFFIC,
+    FAILURES_BY_LISTENER,
     INLINE_HANDSHAKE_WAIT,
     INTERNAL_LISTENERS,
     PUBLIC_SDS,
@@ -188,7 +189,7 @@ def _node(node_id: str, cluster: ClusterName, locality: Locality, *, send_load_r
     """Return the node, which tells the agent the gateway's name, locality and features."""
     features = (
         INTERNAL_LISTENERS,
-        *([SIGNALS, BACKEND_TRAFFIC, RESPONSE_COUNTS] if send_load_reports else []),
+        *([SIGNALS, BACKEND_TRAFFIC, RESPONSE_COUNTS, FAILURES_BY_LISTENER] if send_load_reports else []),
         PUBLIC_LIMIT,
         LOG_CONTROL,
         TCP_SESSIONS,

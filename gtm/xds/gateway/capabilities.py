@@ -10,7 +10,7 @@ Only a connected Envoy lists extensions.
 from collections.abc import Callable
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
-from functools import lru_cache
+from functools import lru_cache, partial
 
 from envoy.config.listener.v3 import listener_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
@@ -27,7 +27,7 @@ from gtm.xds.gateway.attempt_stats import (
 from gtm.xds.gateway.connection_limits import exempt_if_internal
 from gtm.xds.resource import EXTENSION_CONFIG, LISTENER, Resource, XdsSnapshot, make_resource
 from gtm.xds.resources.listener.tcp_sessions import is_session_config, keep_tcp_sessions
-from gtm.xds.resources.names import WASM_CAN_CRASH
+from gtm.xds.resources.names import FAILURES_BY_LISTENER, WASM_CAN_CRASH
 from gtm.xds.resources.proto import pack
 from gtm.xds.resources.telemetry.istio_metrics import namespace_logger
 
@@ -40,7 +40,8 @@ def exempt_internal_listeners(snapshot: XdsSnapshot, envoy_extensions: AbstractS
 
 def count_attempts(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str]) -> XdsSnapshot:
     if can_count_attempts(envoy_extensions):
-        for add_stats in (with_attempt_stats, with_denial_stats, with_response_stats, with_backend_stats):
+        with_failures = partial(with_response_stats, by_listener=FAILURES_BY_LISTENER in envoy_extensions)
+        for add_stats in (with_attempt_stats, with_denial_stats, with_failures, with_backend_stats):
             snapshot = _map_listeners(snapshot, add_stats)
     return snapshot
 

@@ -155,7 +155,7 @@ class GatewayLoad:
     """The egress clusters that had an ejected endpoint or peer gateway during the interval."""
     denied_ports: frozenset[int] = frozenset()
     """The private ports that closed a connection from outside the private ranges."""
-    denials: frozenset[tuple[Denial, ServiceName]] = frozenset()
+    denials: frozenset[tuple[str, ServiceName]] = frozenset()
     """The ways in which the gateway itself ended calls, with their services."""
 
 

@@ -61,7 +61,7 @@ class Scene:
     def denied(self):
         status = self.manager.world.gateways.get("eu", {}).get(GATEWAY)
         return {
-            (kind, name)
+            (kind.partition("@")[0], name)
             for kind, names in (status.denied_services if status else {}).items()
             for name in names
         }

@@ -211,6 +211,21 @@ def test_the_incident_stops_an_upgrade_unless_its_cause_is_accepted():
     assert not new_incident_summaries(status, PreUpgradeIncidents(), {"private-port"})
 
 
+@pytest.mark.parametrize(
+    ("cause", "denial", "listener", "is_reported"),
+    [
+        ("caller-address", Denial.POLICY, "egress", True),
+        ("caller-address", Denial.POLICY, "public", False),
+        ("private-route", Denial.NO_ROUTE, "public", True),
+        ("private-route", Denial.NO_ROUTE, "egress", False),
+    ],
+)
+def test_only_the_affected_callers_denials_count(cause, denial, listener, is_reported):
+    service = f"{CASES[cause].affected['metadata']['namespace']}/web"
+    world = denying(fleet(CASES[cause], service), denial.at(listener), service)
+    assert bool(naming(world, cause)) == is_reported
+
+
 def test_the_manual_lists_every_cause():
     page = Path(__file__).parents[3].joinpath("docs/operations/security.md").read_text()
     section = page.partition("## Closed access")[2].partition("\n## ")[0]

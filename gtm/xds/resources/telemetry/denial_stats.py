@@ -23,6 +23,7 @@ from gtm.xds.resources.telemetry.response_stats import (
 DENIED_STAT, DENIED_PORT_TAG = f"{names.ERRORS_STAT}_by_source", "gtm_denied_port"
 CONNECTIONS_STAT, DIALLED_TAG = f"{names.ERRORS_STAT}_of_connections", "gtm_dialled"
 """Counts the TCP and TLS connections that end with one of `CONNECTION_FLAGS`, by the service dialled."""
+LISTENER_TAG = "gtm_listener"
 _BLACKHOLE_FLAG, _UNREACHABLE_FLAGS = "NC", ("UH", "UF")
 CONNECTION_FLAGS = (_BLACKHOLE_FLAG, *_UNREACHABLE_FLAGS)
 _GRPC_UNIMPLEMENTED = "12"
@@ -41,7 +42,7 @@ def read_denied_ports(counters: Iterable[tuple[Mapping[str, str], int]]) -> froz
 
 def read_denials(
     counters: Iterable[tuple[Mapping[str, str], int | None, int]],
-) -> Iterator[tuple[Denial, ServiceName]]:
+) -> Iterator[tuple[str, ServiceName]]:
     """Read (tags, status from 400 on, increase). Calls to unknown hosts belong to no service."""
     for tags, status, count in counters:
         if count <= 0 or not (HOST_TAG in tags or DIALLED_TAG in tags):
@@ -60,7 +61,7 @@ def read_denials(
         else:
             continue
         if service:
-            yield denial, service
+            yield denial.at(tags.get(LISTENER_TAG, "")), service
 
 
 def _own_reply(tags: Mapping[str, str], flags: set[str], status: int | None) -> Denial | None:

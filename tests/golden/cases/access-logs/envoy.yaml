@@ -226,6 +226,7 @@ Listener:
                             gtm_flags: (removed)
                             gtm_grpc_status: (removed)
                             gtm_host: (removed)
+                            gtm_listener: (removed)
                             gtm_status: (removed)
                 '[5]':
                   filter:
@@ -279,6 +280,8 @@ Listener:
                           value_format: '%RESPONSE_FLAGS%'
                         - name: gtm_attempt_count
                           value_format: '%UPSTREAM_REQUEST_ATTEMPT_COUNT%'
+                        - name: gtm_listener
+                          value_format: egress
                       value_fixed: '1'
                     stat_prefix: gtm_attempts
   ingress:
@@ -656,6 +659,7 @@ Listener:
                             gtm_flags: (removed)
                             gtm_grpc_status: (removed)
                             gtm_host: (removed)
+                            gtm_listener: (removed)
                             gtm_status: (removed)
                 '[4]':
                   filter:
@@ -709,6 +713,8 @@ Listener:
                           value_format: '%RESPONSE_FLAGS%'
                         - name: gtm_attempt_count
                           value_format: '%UPSTREAM_REQUEST_ATTEMPT_COUNT%'
+                        - name: gtm_listener
+                          value_format: public
                       value_fixed: '1'
                     stat_prefix: gtm_attempts
               http_filters:

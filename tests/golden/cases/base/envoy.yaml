@@ -1031,6 +1031,8 @@ Listener:
                     value_format: '%RESPONSE_FLAGS%'
                   - name: gtm_attempt_count
                     value_format: '%UPSTREAM_REQUEST_ATTEMPT_COUNT%'
+                  - name: gtm_listener
+                    value_format: egress
                 value_fixed: '1'
               stat_prefix: gtm_attempts
           common_http_protocol_options:
@@ -3121,6 +3123,8 @@ Listener:
                     value_format: '%RESPONSE_FLAGS%'
                   - name: gtm_attempt_count
                     value_format: '%UPSTREAM_REQUEST_ATTEMPT_COUNT%'
+                  - name: gtm_listener
+                    value_format: public
                 value_fixed: '1'
               stat_prefix: gtm_attempts
           http2_protocol_options:

@@ -451,6 +451,8 @@ Listener:
                       value_format: '%RESPONSE_FLAGS%'
                     - name: gtm_attempt_count
                       value_format: '%UPSTREAM_REQUEST_ATTEMPT_COUNT%'
+                    - name: gtm_listener
+                      value_format: egress
                   value_fixed: '1'
                 stat_prefix: gtm_attempts
             common_http_protocol_options:
