@@ -76,6 +76,16 @@ async def render_chart(plane, directory, port):
     return await render("gtm-cluster-agent", values, "edge", "--kube-version", await plane.version())
 
 
+async def is_webhook_ready(plane):
+    """The API server rejects pods until the agent listens and has published its CA."""
+    try:
+        return await is_injected(plane, "meshed", make_pod())
+    except RuntimeError as error:
+        if "failed calling webhook" not in str(error):
+            raise
+        return False
+
+
 @pytest_asyncio.fixture(loop_scope="session")
 async def webhook(cluster, tmp_path):
     """The agent's webhook task. The API server reaches it by URL, because no node runs Services."""
@@ -98,7 +108,7 @@ async def webhook(cluster, tmp_path):
             asyncio.create_task(task.run()) for task in local.tasks() if task.name == "sidecar injection"
         ]
         try:
-            await until_answered(lambda: is_injected(plane, "meshed", make_pod()), pause_s=0.3)
+            await until_answered(lambda: is_webhook_ready(plane), pause_s=0.3)
             yield server
         finally:
             await cancel_and_wait(server)
