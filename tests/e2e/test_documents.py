@@ -66,8 +66,9 @@ async def test_a_nack_is_reported_with_its_resource_until_the_resource_is_fixed(
     applied = await lab.gtm("apply", "-f", "-", stdin=SCRIPT.replace(' end"', '"'))
     assert applied.code == 0, applied.err
     try:
-        shown = await eventually(lambda: alarmed(lab, "of eu rejects"), "the alarm")
-        assert gateway.name in shown
+        # The cluster's other gateway can report first.
+        shown = await eventually(lambda: alarmed(lab, f"gateway {gateway.name}"), "the alarm")
+        assert "of eu rejects" in shown
         assert name in shown
         assert "script load error" in shown
         assert await telling() == [True, True]
