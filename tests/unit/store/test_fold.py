@@ -60,7 +60,7 @@ def test_every_record_lands_in_its_place() -> None:
     world = _put(World(), {"clock": 1.0, **{k: v for k, v in examples().items() if k != "clock"}})
     assert world.position == Position(1, 1)
     assert world.clusters().keys() == {"eu-1"}
-    assert world.heartbeats["eu-1"] == heartbeat()
+    assert world.heartbeats["eu-1"] == heartbeat(version="0.1.0")
     assert world.vantages["eu-1"]["us-1"].round_trip_ms == 81.5
     assert world.services[ServiceKey("shop", "web")]["eu-1"] == report(subset="v1")
     assert world.loads["eu-1"]["0"].loads[0].requests_per_second == 12.5
