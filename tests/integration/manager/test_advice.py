@@ -172,3 +172,13 @@ async def test_the_advice_helps_and_changes_no_other_service(case, pki):
         assert all(shares == {case.moves_to: 100} for name in changed for shares in new[name])
     else:
         assert not incidents_of(manager, case.kind)
+
+
+async def test_a_process_below_the_minimum_version_stops_no_drain(pki):
+    (case,) = [each for each in CASES if each.kind == "version-too-old"]
+    async with serving(case, pki) as (manager, cli):
+        assert incidents_of(manager, case.kind)
+        result = await asyncio.to_thread(cli.invoke, app, ["drain", "us", "--reason", "maintenance"])
+        assert result.exit_code == 0, result.output
+        await catch_up(manager)
+        assert [override.cluster for override in manager.world.overrides.values()] == ["us"]
