@@ -31,6 +31,12 @@ _FLAGS = (
     "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 )
 
+_INTERRUPTED_BY_NAVIGATION = (
+    "Inspected target navigated or closed",
+    "Execution context was destroyed.",
+    "Cannot find default execution context",
+)
+
 
 class Browser:
     """One tab. It records the console errors and the requested URLs."""
@@ -60,13 +66,16 @@ class Browser:
                 entry = event["params"]["entry"]
                 self.console_errors.append(f"{entry['text']} {entry.get('url', '')}")
 
-    async def ask(self, method: str, **params: object) -> dict[str, Any]:
-        """Send one DevTools command and return its result."""
+    async def _send(self, method: str, **params: object) -> dict[str, Any]:
         command_id = next(self._command_ids)
         pending = self._pending_replies[command_id] = asyncio.get_running_loop().create_future()
         await self._socket.send_json({"id": command_id, "method": method, "params": params})
         async with asyncio.timeout(90):
-            reply = await pending
+            return await pending
+
+    async def ask(self, method: str, **params: object) -> dict[str, Any]:
+        """Send one DevTools command and return its result."""
+        reply = await self._send(method, **params)
         assert "error" not in reply, reply
         result: dict[str, Any] = reply["result"]
         return result
@@ -104,12 +113,15 @@ class Browser:
             await self.ask("Target.closeTarget", targetId=opened[0])
 
     async def until(self, script: str) -> None:
-        """Wait until an expression holds in the page."""
+        """Wait until an expression holds in the page, or in a page that replaces it meanwhile."""
 
         async def holds() -> bool:
             expression = f"(() => {{ try {{ return Boolean({script}) }} catch {{ return false }} }})()"
-            evaluation = await self.ask("Runtime.evaluate", expression=expression, returnByValue=True)
-            return bool(evaluation["result"].get("value"))
+            reply = await self._send("Runtime.evaluate", expression=expression, returnByValue=True)
+            if reply.get("error", {}).get("message") in _INTERRUPTED_BY_NAVIGATION:
+                return False
+            assert "error" not in reply, reply
+            return bool(reply["result"]["result"].get("value"))
 
         try:
             await until_answered(holds)
