@@ -30,6 +30,7 @@ from gtm.sync.copies import SyncContext
 from gtm.sync.deletions import Deleter
 from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused
 from gtm.sync.object_cache import KindAvailability, ObjectCache, SyncedKind
+from gtm.sync.prunes import Prune, unfinished_prunes
 from gtm.sync.reconcile import (
     IN_EFFECT,
     JsonObject,
@@ -67,11 +68,6 @@ RESYNC_INTERVAL_S = 20.0
 """Interval at which shares and health are refreshed in the status when no object changes."""
 _EMPTY_CLUSTER_WAIT_S = 5.0
 """Delay before the deletion of a cluster's last objects counts, because their CRDs may be deleted next."""
-_PRUNE_PAUSE_S = 5.0
-"""Deletions count after such a pause in them, so that a prune is judged as a whole and not in small parts.
-Argo CD pauses for two seconds between sync waves."""
-_MAX_PRUNE_S = 120.0
-"""The longest wait for that pause."""
 _STALE_AFTER_S = 10.0
 """How long the managers may fail, as during a restart, before each status says that it is stale."""
 WRITE_BATCH_SIZE = 100
@@ -125,7 +121,7 @@ class SyncController:
         self._failing_since: float | None = None
         self._undone: dict[DocumentKey, tuple[JsonObject, str]] = {}
         self._deleter = Deleter()
-        self._pruning_since: float | None = None
+        self._prunes: Sequence[Prune] = ()
         self._routes_with_status: dict[DocumentKey, tuple[ObjectCache, JsonObject]] = {}
         self._analyzed_resources: object = None
         self._findings: Mapping[str, Sequence[str]] = {}
@@ -174,22 +170,15 @@ class SyncController:
         return bool(status) and not status["etcd_connected"]
 
     async def _wait_for_change(self) -> None:
-        if self._pruning_since is not None:
-            await wait_for_event(self._changed, _PRUNE_PAUSE_S)
+        if self._prunes:
+            ends_at = min(prune.ends_at for prune in self._prunes)
+            await wait_for_event(self._changed, max(0.0, ends_at - time.monotonic()))
             self._changed.set()
         became_empty = self._recently_had_objects and not any(cache.objects for cache in self._caches)
         if await wait_for_event(self._changed, _EMPTY_CLUSTER_WAIT_S if became_empty else RESYNC_INTERVAL_S):
             await asyncio.sleep(DEBOUNCE_S)
         else:
             self._recently_had_objects = False
-
-    def _is_pruning(self) -> bool:
-        now = time.monotonic()
-        deleted_at = (at for cache in self._caches for at in cache.deletions.values())
-        since = now if self._pruning_since is None else self._pruning_since
-        is_pruning = now - since < _MAX_PRUNE_S and any(now - at < _PRUNE_PAUSE_S for at in deleted_at)
-        self._pruning_since = since if is_pruning else None
-        return is_pruning
 
     def _compare(
         self,
@@ -207,8 +196,8 @@ class SyncController:
         for cache in self._caches:
             if cache.availability is KindAvailability.UNKNOWN:
                 cache.deletions.clear()  # The objects were deleted with their CRD.
-        if self._is_pruning():
-            served_kinds.clear()
+        deletions = (deletion for cache in self._caches for deletion in cache.deletions.values())
+        self._prunes = unfinished_prunes(deletions, time.monotonic())
         if manifests:
             self._recently_had_objects = True
         elif self._recently_had_objects:
@@ -217,6 +206,7 @@ class SyncController:
         context = SyncContext(
             liveness_by_cluster={row["name"]: row["liveness"] for row in cluster_statuses},
             seen_deleted={key for cache in self._caches for key in cache.deletions},
+            being_pruned={key for prune in self._prunes for key in prune.keys},
             was_member=self._was_member,
         )
         return compute_sync_diff(manifests, stored, self._source_cluster, served_kinds, context)
@@ -247,7 +237,7 @@ class SyncController:
         shares_by_service = {row["service"]: row for row in await self._managers.get("shares")}
         now, self._failing_since = _now(), None
         # A deletion can end a rejection, as after a rename, and Helm fails at the first Stalled.
-        is_deleting = has_deleted or self._pruning_since is not None
+        is_deleting = has_deleted or bool(self._prunes)
         undecided = {key for key, result in write_results.items() if is_deleting and not result.accepted}
         for cache, manifest in objects:
             key = key_of(manifest)

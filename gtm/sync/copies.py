@@ -22,6 +22,8 @@ class SyncContext:
     liveness_by_cluster: Mapping[str, str | None] = field(default_factory=dict)
     seen_deleted: Collection[DocumentKey] = ()
     """The objects for which a watch delivered a delete event."""
+    being_pruned: Collection[DocumentKey] = ()
+    """The deleted objects whose resources stay until their prune has ended."""
     was_member: bool = False
     """Whether this process has seen its cluster among the fleet's members."""
 

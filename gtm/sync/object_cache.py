@@ -8,8 +8,9 @@ from enum import StrEnum
 
 from gtm.kubernetes.informer import Informer, WatchedResource
 from gtm.kubernetes.objects import ObjectChange
-from gtm.model.ids import DocumentKey, ServiceKey
+from gtm.model.ids import DocumentKey, MonotonicTime, ServiceKey
 from gtm.sync.kubernetes_client import ClusterObjects, GroupVersionPlural, collection_path
+from gtm.sync.prunes import Deletion
 from gtm.sync.reconcile import JsonObject, plural_of
 
 MISSING_KIND_POLL_S = 60.0
@@ -50,6 +51,7 @@ class ObjectCache:
         self.kind = kind
         self._on_change = on_change
         self._objects: dict[ServiceKey, JsonObject] = {}
+        self._appeared_at: dict[ServiceKey, MonotonicTime] = {}
         self._api_resource_by_path = {
             collection_path(place): place for place in map(kind.group_version_plural, kind.versions)
         }
@@ -61,8 +63,7 @@ class ObjectCache:
             label_selector=kind.label_selector,
             missing_crd_poll_s=MISSING_KIND_POLL_S,
         )
-        self.deletions: dict[DocumentKey, float] = {}
-        """The objects that a watch reported as deleted or no longer selected, with the monotonic time."""
+        self.deletions: dict[DocumentKey, Deletion] = {}
         self._informer = Informer(
             cluster_client.api, resource, self._update, on_delete_event=self._record_deletion
         )
@@ -90,7 +91,8 @@ class ObjectCache:
         await self._informer.run()
 
     def _record_deletion(self, key: ServiceKey) -> None:
-        self.deletions[DocumentKey(self.kind.name, key.namespace, key.name)] = time.monotonic()
+        document_key, now = DocumentKey(self.kind.name, key.namespace, key.name), time.monotonic()
+        self.deletions[document_key] = Deletion(now, self._appeared_at.get(key, now), document_key)
         if len(self.deletions) > _MAX_DELETIONS:
             del self.deletions[next(iter(self.deletions))]
 
@@ -99,7 +101,9 @@ class ObjectCache:
         for change in changes:
             if change.object is None:
                 self._objects.pop(change.key, None)
+                self._appeared_at.pop(change.key, None)
             else:
                 self._objects[change.key] = change.object | header
+                self._appeared_at.setdefault(change.key, time.monotonic())
                 self.deletions.pop(DocumentKey(self.kind.name, change.key.namespace, change.key.name), None)
         self._on_change()

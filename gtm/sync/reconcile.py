@@ -245,7 +245,7 @@ class _Comparison:
 
     def add_missing_object(self, key: DocumentKey, stored: JsonObject) -> None:
         copy = self._recorded.get(key)
-        if copy is None and source_of(stored) != self._cluster:
+        if key in self._context.being_pruned or (copy is None and source_of(stored) != self._cluster):
             return
         is_same_cluster = self._has_objects and (copy is None or copy.incarnation == self._incarnation)
         was_deleted = is_same_cluster or key in self._context.seen_deleted or bool(copy and copy.is_deleted)

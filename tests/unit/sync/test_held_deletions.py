@@ -175,6 +175,42 @@ async def test_a_prune_that_arrives_object_by_object_is_judged_as_a_whole(fleet,
     assert (await digests(fleet)).keys() == {8}
 
 
+class ShortLivedObjects(Cluster):
+    """Creates an object, deletes it two seconds later, and then goes on to the next, as a test suite does."""
+
+    async def changes(self, place, selector, revision):
+        for name in (f"short{index}" for index in range(16)):
+            self.set(name, 80)
+            yield {"type": "ADDED", "object": self.objects[name]}
+            await until(lambda: self.objects.keys() <= self.synced)
+            self.clock.now += 2
+            yield {"type": "DELETED", "object": self.objects.pop(name)}
+            self.clock.now += 0.1
+        self.is_done.set()
+        await asyncio.Event().wait()
+
+    async def patch_status(self, place, tree, status):
+        self.synced.add(tree["metadata"]["name"])
+
+
+async def test_short_lived_objects_do_not_add_up_to_a_mass_deletion(fleet, clock):
+    cluster = ShortLivedObjects("ap")
+    cluster.clock, cluster.synced, cluster.is_done = clock, set(), asyncio.Event()
+    cluster.set("lasting", 80)
+    sync = SyncController(cluster, fleet.client, "ap", "test")
+    task = asyncio.create_task(sync.run())
+    await cluster.is_done.wait()
+    clock.now += 3600
+    sync._changed.set()
+
+    async def has_settled():
+        return await digests(fleet) or await stored(fleet) == [*NAMES, "lasting"]
+
+    await until_answered(has_settled)
+    await cancel_and_wait(task)
+    assert await digests(fleet) == {}
+
+
 class Rename(Cluster):
     """Replaces `old` with `new`, which lists the same host, and records each status as Kubernetes would."""
 
