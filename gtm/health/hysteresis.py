@@ -1,9 +1,20 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Rise and fall counters that turn individual probe results into a stable health state."""
+"""The table that holds the state of every health check, and the function that updates a row. Does no IO.
+
+A result is any value with a grade, `int(result)`. A grade above 0 is a pass, so a bool is a result too.
+
+Invariant: the confirmed grade drops to g exactly when the best of the last `fall` results has the lower grade
+g, and climbs to g exactly when the worst of the last `rise` results has the higher grade g. Only the first
+pass of a new row takes effect at once.
+"""
 
 from dataclasses import dataclass
+from typing import Any, Generic, NamedTuple, SupportsInt, TypeVar
 
 from gtm.model.errors import ConfigError
+
+Check = TypeVar("Check")
+Result = TypeVar("Result", bound=SupportsInt)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -26,31 +37,56 @@ class RiseFallThresholds:
             raise ConfigError(errors)
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class ProbeState:
-    """`up` is None until decided.
+class ProbeState(NamedTuple, Generic[Result]):
+    """One row of the table."""
 
-    `results_against_state` counts consecutive contrary results, or failures until then.
-    """
+    confirmed: Result | None = None
+    """The result after rise and fall, or None until the first pass or `fall` failures."""
+    contrary: tuple[Result, ...] = ()
+    """The latest results, oldest first, while all are better than `confirmed` or all are worse."""
 
-    up: bool | None = None
-    results_against_state: int = 0
+    @property
+    def up(self) -> bool | None:
+        return None if self.confirmed is None else int(self.confirmed) > 0
 
 
-UNKNOWN = ProbeState()
+UNKNOWN: ProbeState[Any] = ProbeState()
 
 
-def next_probe_state(state: ProbeState, probe_passed: bool, thresholds: RiseFallThresholds) -> ProbeState:
-    """Return the state after one more probe result.
+def next_probe_state(
+    state: ProbeState[Result], result: Result, thresholds: RiseFallThresholds
+) -> ProbeState[Result]:
+    """Return the row after one more result. A result of the confirmed grade replaces the confirmed one."""
+    confirmed, contrary = state
+    grade = max(1, int(result)) if confirmed is None else int(confirmed)
+    if int(result) == grade:
+        return ProbeState(result)
+    is_better = int(result) > grade
+    if contrary and (int(contrary[-1]) > grade) != is_better:
+        contrary = ()
+    state = ProbeState(confirmed, (*contrary, result))
+    needed = thresholds.rise if is_better else thresholds.fall
+    return confirm(state) if len(state.contrary) >= needed else state
 
-    A first success marks a new target up immediately. Every other change must reach its threshold, because
-    one lost probe says little even about a new target.
-    """
-    if state.up is None and probe_passed:
-        return ProbeState(up=True)
-    if probe_passed == state.up:
-        return ProbeState(up=state.up) if state.results_against_state else state
-    streak = state.results_against_state + 1
-    if streak >= (thresholds.rise if probe_passed else thresholds.fall):
-        return ProbeState(up=probe_passed)
-    return ProbeState(up=state.up, results_against_state=streak)
+
+def confirm(state: ProbeState[Result]) -> ProbeState[Result]:
+    """Confirm the smallest change that all contrary results show. The results after it keep counting."""
+    grades = [int(result) for result in state.contrary]
+    is_better = state.confirmed is not None and grades[0] > int(state.confirmed)
+    nearest = min(grades) if is_better else max(grades)
+    index = max(index for index, grade in enumerate(grades) if grade == nearest)
+    return ProbeState(state.contrary[index], state.contrary[index + 1 :])
+
+
+class ProbeTable(dict[tuple[str, Check], ProbeState[Result]]):
+    """The rows by address and check. An address can have any number of checks. A missing row is undecided."""
+
+    def __missing__(self, key: tuple[str, Check]) -> ProbeState[Result]:
+        return UNKNOWN
+
+    def record(
+        self, key: tuple[str, Check], result: Result, thresholds: RiseFallThresholds
+    ) -> ProbeState[Result]:
+        """Apply one result, and return the new row."""
+        self[key] = state = next_probe_state(self[key], result, thresholds)
+        return state

@@ -59,7 +59,7 @@ ProbeInconclusive or LocalCheckError if the check is inconclusive.
 class _PrometheusHealthProbe:
     spec: ProbeSpec
     task: "asyncio.Task[None]"
-    state: ProbeState = UNKNOWN
+    state: ProbeState[bool] = UNKNOWN
     failure_reason: str = ""
     inconclusive_reason: str = ""
     last_query_unanswered: bool = False
@@ -245,7 +245,7 @@ class ProbeScheduler:
         was_up, inconclusive_reason = query.state.up, query.inconclusive_reason
         if was_up is None:
             # A first network failure may be a lost packet, but a first query result is conclusive.
-            query.state = ProbeState(up=failure_reason is None)
+            query.state = ProbeState(failure_reason is None)
         else:
             query.state = next_probe_state(query.state, failure_reason is None, spec.thresholds)
         if inconclusive_reason:

@@ -63,11 +63,15 @@ class AddressState:
 def apply_result(state: AddressState, failure_reason: str | None, thresholds: RiseFallThresholds) -> None:
     """Apply one result to an address that is in no group."""
     after = next_probe_state(
-        ProbeState(up=state.confirmed_healthy, results_against_state=state.contrary_streak),
+        ProbeState(
+            state.confirmed_healthy,
+            (not state.confirmed_healthy if state.confirmed_healthy is not None else False,)
+            * state.contrary_streak,
+        ),
         failure_reason is None,
         thresholds,
     )
-    state.confirmed_healthy, state.contrary_streak = after.up, after.results_against_state
+    state.confirmed_healthy, state.contrary_streak = after.up, len(after.contrary)
     state.health = AddressHealth(
         after.up, failure_reason if failure_reason and after.up is False else state.health.last_failure_reason
     )

@@ -71,7 +71,7 @@ class LocalGatewayProbes:
         self._thresholds = settings.thresholds
         self._prober = Prober(None, settings.probe_timeout_s)
         self._states = {
-            (cluster, gateway): ProbeState(up=health.healthy)
+            (cluster, gateway): ProbeState(health.healthy)
             for cluster, gateways in saved_results.items()
             for gateway, health in gateways.items()
         }

@@ -41,7 +41,7 @@ ProbeResultByListener = Mapping[tuple[str, Side], WitnessProbeResult]
 class ClusterProbeTally:
     """One witness's accumulated probe state for one cluster."""
 
-    listener_states: Mapping[tuple[GatewayName, Side], ProbeState] = field(default_factory=dict)
+    listener_states: Mapping[tuple[GatewayName, Side], ProbeState[bool]] = field(default_factory=dict)
     changed_round_by_gateway: Mapping[str, int] = field(default_factory=dict)
     recent_rtts_ms: tuple[float, ...] = ()
     published_rtt_ms: float | None = None
@@ -71,7 +71,7 @@ def restore_tally(vantage: Vantage) -> ClusterProbeTally:
     """Rebuild a tally from a published record, so that votes survive a restart."""
     return ClusterProbeTally(
         listener_states={
-            (gateway, side): ProbeState(up=up)
+            (gateway, side): ProbeState(up)
             for gateway, reachability in vantage.gateways.items()
             for side, up in ((Side.INGRESS, reachability.ingress), (Side.PUBLIC, reachability.public))
             if up is not None
@@ -124,12 +124,14 @@ def apply_probe_round(
     )
 
 
-def _should_count(result: WitnessProbeResult, previous_state: ProbeState) -> bool:
+def _should_count(result: WitnessProbeResult, previous_state: ProbeState[bool]) -> bool:
     return result.ok or not result.is_ignored_until_first_reply or previous_state.up is not None
 
 
 def _health_changed(
-    before: Mapping[tuple[str, Side], ProbeState], after: Mapping[tuple[str, Side], ProbeState], gateway: str
+    before: Mapping[tuple[str, Side], ProbeState[bool]],
+    after: Mapping[tuple[str, Side], ProbeState[bool]],
+    gateway: str,
 ) -> bool:
     return any(
         before.get((gateway, side), UNKNOWN).up != after.get((gateway, side), UNKNOWN).up for side in Side

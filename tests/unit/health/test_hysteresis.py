@@ -2,8 +2,10 @@
 """A health state changes only after several consecutive probe results contradict it."""
 
 import pytest
+from hypothesis import given
+from hypothesis import strategies as st
 
-from gtm.health.hysteresis import UNKNOWN, ProbeState, RiseFallThresholds, next_probe_state
+from gtm.health.hysteresis import UNKNOWN, ProbeState, ProbeTable, RiseFallThresholds, next_probe_state
 from gtm.model.errors import ConfigError
 
 
@@ -33,9 +35,30 @@ def test_five_consecutive_successes_mark_a_target_healthy() -> None:
 
 
 def test_a_result_that_matches_the_state_resets_the_counter() -> None:
-    assert next_probe_state(
-        ProbeState(up=True, results_against_state=2), True, RiseFallThresholds()
-    ) == ProbeState(up=True)
+    assert next_probe_state(ProbeState(True, (False, False)), True, RiseFallThresholds()) == ProbeState(True)
+
+
+@given(
+    st.lists(st.tuples(st.sampled_from("ab"), st.sampled_from("xy"), st.integers(-1, 2)), max_size=80),
+    st.integers(1, 4),
+    st.integers(1, 4),
+)
+def test_each_row_follows_the_last_rise_or_fall_results_of_its_own_address_and_check(history, rise, fall):
+    table, results_by_key = ProbeTable(), {}
+    for address, check, grade in history:
+        results = results_by_key.setdefault((address, check), [])
+        results.append(grade)
+        expected = before = table[address, check].confirmed
+        if before is None and grade > 0:
+            expected = grade
+        elif len(results) >= fall and (before is None or max(results[-fall:]) < before):
+            expected = max(results[-fall:])
+        elif len(results) >= rise and before is not None and min(results[-rise:]) > before:
+            expected = min(results[-rise:])
+        assert (
+            table.record((address, check), grade, RiseFallThresholds(rise=rise, fall=fall)).confirmed
+            == expected
+        )
 
 
 def test_each_threshold_below_one_is_a_validation_error() -> None:
