@@ -14,7 +14,7 @@ from tests.simulation.score import load_results, much_worse, save_results, score
 
 BASELINE = Path(__file__).with_name("baseline.json")
 SAMPLE = range(40)
-_REGRESSION_TOPICS = ("dns", "low_rate", "recovery", "routing", "shift")
+_REGRESSION_TOPICS = ("dns", "low_rate", "panic", "recovery", "routing", "shift")
 _RETURN_MARGIN_S = 30
 
 

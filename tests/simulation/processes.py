@@ -128,7 +128,7 @@ class Agent(Witness):
         before, health = dict(self._endpoints), dict.fromkeys(conditions.subsets, 0)
         for subset, number in product(conditions.subsets, range(resources.ENDPOINTS)):
             behavior = conditions.backends[self.name, subset]
-            ok = not behavior.is_down and number >= behavior.lost_endpoints * resources.ENDPOINTS
+            ok = behavior.passes_checks and number >= behavior.lost_endpoints * resources.ENDPOINTS
             state = next_probe_state(before.get((subset, number), UNKNOWN), ok, _ENDPOINT_THRESHOLDS)
             self._endpoints[subset, number] = state
             health[subset] += bool(state.up)
@@ -185,7 +185,7 @@ class Checker(Witness):
             self._results[key] = (
                 now_s,
                 None
-                if conditions.serves(cluster, family)
+                if conditions.passes_checks(cluster, family)
                 else CheckFailure("connection reset", FailureKind.NO_RESPONSE),
                 None,
             )

@@ -69,7 +69,7 @@ class _HealthChecks:
             return
         for address in self._streaks:
             is_healthy = address in self._healthy
-            streak = 0 if conditions.serves(*address) == is_healthy else self._streaks[address] + 1
+            streak = 0 if conditions.passes_checks(*address) == is_healthy else self._streaks[address] + 1
             if streak == (_FALL if is_healthy else _RISE):
                 self._healthy, streak = self._healthy ^ {address}, 0
             self._streaks[address] = streak

@@ -7,11 +7,11 @@ Every default is the simplest choice, so the shrinker simplifies a scenario by r
 from dataclasses import MISSING, dataclass, fields, is_dataclass
 from functools import cached_property
 
-OUTAGES = frozenset({"dead", "crash", "frozen", "flapping", "one-family"})
-"""Failures of one cluster that health checks can see."""
+OUTAGES = frozenset({"dead", "crash", "frozen", "flapping", "one-family", "bad-release", "broken-check"})
+"""Incidents of one cluster that fail its health checks."""
 GRAY_FAILURES = frozenset({"slow", "hang", "5xx", "fast-5xx", "fast-4xx", "one-url", "cold-cache", "partial"})
 """Failures of one cluster that leave it with endpoints that pass health checks."""
-SHARED_FAILURES = frozenset({"all-down", "dependency", "slow-dependency", "bad-caller"})
+SHARED_FAILURES = frozenset({"all-down", "dependency", "slow-dependency", "bad-caller", "surge"})
 """Failures that no routing can avoid."""
 CONTROL_FAILURES = frozenset({"checker-network", "restart", "agent-lost", "managers-lost", "etcd-lost"})
 OPERATIONS = frozenset({"drain", "forbid", "rollout"})
@@ -22,6 +22,9 @@ _STORIES = {
     "frozen": "the gateway or server in {cluster} freezes",
     "flapping": "the backends in {cluster} go down and up every {period_s} s",
     "one-family": "{cluster} is unreachable over IPv{family}",
+    "bad-release": "a release makes {cluster} answer every request and health check with an error",
+    "broken-check": "the health checks of {cluster} fail, although its backends serve",
+    "surge": "demand grows to {growth:g} times its usual rate",
     "slow": "{cluster} is {slowdown} times slower",
     "hang": "{cluster} never answers {fraction:.0%} of its requests",
     "5xx": "{cluster} answers {fraction:.0%} of its requests with 503, at its usual latency",
@@ -73,6 +76,7 @@ class Incident:
     old: str = "ok"
     new: str = "ok"
     status: int = 404
+    growth: float = 2.0
 
     @property
     def end_s(self):

@@ -67,7 +67,8 @@ def loss_of(run, seconds):
     for now_s, (tick, (second, duration_s)) in enumerate(zip(run.scored_ticks, seconds, strict=True)):
         if tick.conditions is not conditions:
             conditions = tick.conditions
-            rate = scenario.rate * scenario.public_share + sum(caller_rates(scenario, conditions).values())
+            public_rate = conditions.demand * scenario.rate * scenario.public_share
+            rate = public_rate + sum(caller_rates(scenario, conditions).values())
         failed += duration_s * max(0.0, second.failed - scenario.background_errors * rate)
         slow += duration_s * second.slow
         if not isinstance(second, IdealSecond):

@@ -70,16 +70,16 @@ class ResolverCaches:
                 self.cached = {key: value for key, value in cached.items() if value > 1e-9}
 
 
-def client_groups(scenario):
+def client_groups(scenario, demand=1.0):
     """Return the request rate of the DNS clients, by region and by whether they also have IPv6."""
-    rate = scenario.rate * scenario.public_share / len(scenario.regions)
+    rate = demand * scenario.rate * scenario.public_share / len(scenario.regions)
     shares = {False: 1 - DUAL_STACK_SHARE, True: DUAL_STACK_SHARE}
     return {(region, dual): rate * shares[dual] for region in scenario.regions for dual in shares if rate}
 
 
 def caller_rates(scenario, conditions):
     """Return the request rate of each cluster's own callers. They stop while their gateway is down."""
-    rate = scenario.rate * (1 - scenario.public_share) / len(scenario.sites)
+    rate = conditions.demand * scenario.rate * (1 - scenario.public_share) / len(scenario.sites)
     return {name: rate for name in scenario.names if rate and name not in conditions.unreachable}
 
 
@@ -132,8 +132,9 @@ class Traffic:
         offered = defaultdict(lambda: defaultdict(float))
         for cluster, rate in caller_rates(self._scenario, conditions).items():
             offered[cluster][""] = rate
-        total = sum(self._groups.values()) + sum(rates[""] for rates in offered.values())
-        for (region, is_dual_stack), rate in self._groups.items():
+        groups = client_groups(self._scenario, conditions.demand)
+        total = sum(groups.values()) + sum(rates[""] for rates in offered.values())
+        for (region, is_dual_stack), rate in groups.items():
             for shares, fraction in self._caches[region, is_dual_stack].cached.items():
                 for cluster, family, share in shares:
                     is_broken = (cluster, family) in conditions.broken_families
@@ -235,7 +236,7 @@ def ideal_second(scenario, conditions):
     ]
     sources += [
         (allowed_clusters(scenario, region, conditions.forbidden), (4, 6) if dual else (4,), rate, 0.0)
-        for (region, dual), rate in client_groups(scenario).items()
+        for (region, dual), rate in client_groups(scenario, conditions.demand).items()
     ]
     room = {site.name: conditions.capacity(site) * scenario.rate for site in scenario.sites}
     families = {site.name: (None, 4, 6) if site.ipv6 else (None, 4) for site in scenario.sites}

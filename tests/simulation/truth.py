@@ -15,6 +15,7 @@ class Behavior:
     """How backends treat requests. The fractions apply in order, each to the requests that are left."""
 
     is_down: bool = False
+    fails_checks: bool = False
     rejected: float = 0.0
     fast_errors: float = 0.0
     errors: float = 0.0
@@ -30,10 +31,18 @@ class Behavior:
         passing = (1 - self.rejected) * (1 - self.fast_errors) * (1 - self.errors) * (1 - self.hung)
         return 1.0 if self.is_down else 1 - passing * (1 - self.stalled)
 
+    @property
+    def passes_checks(self):
+        return not (self.is_down or self.fails_checks)
+
     def under(self, kind, incident, now_s):
         """Return the behavior with one more fault."""
         if kind in {"crash", "all-down", "dead"}:
             return replace(self, is_down=True)
+        if kind == "broken-check":
+            return replace(self, fails_checks=True)
+        if kind == "bad-release":
+            return replace(self, fails_checks=True, fast_errors=1.0)
         if kind == "flapping":
             is_down = (now_s - incident.start_s) // incident.period_s % 2 == 0
             return replace(self, is_down=self.is_down or is_down)
@@ -69,6 +78,7 @@ class Conditions:
     cluster and an IP version. `stopped` holds agents and checkers. `isolated` sites reach only each other.
     `cut_links` holds the site, the cluster and the listener of each link that fails in that one direction.
     Only witnesses notice `dead_gateways`, while `stalled_gateways` fail their own agent's check too.
+    `demand` is a multiple of the service's usual request rate.
     """
 
     backends: dict[tuple[str, str], Behavior]
@@ -84,6 +94,7 @@ class Conditions:
     dead_gateways: frozenset[str] = frozenset()
     stalled_gateways: frozenset[str] = frozenset()
     cut_links: frozenset[tuple[str, str, str]] = frozenset()
+    demand: float = 1.0
 
     @cached_property
     def subsets(self):
@@ -108,8 +119,12 @@ class Conditions:
             and (site, cluster, listener) not in self.cut_links
         )
 
+    def passes_checks(self, cluster, family=None):
+        passes = any(self.backends[cluster, subset].passes_checks for subset in self.subsets)
+        return passes and self.serves(cluster, family)
+
     def serves(self, cluster, family=None):
-        """Return whether a health check of the cluster would pass."""
+        """Return whether requests reach a backend of the cluster."""
         return (
             cluster not in self.unreachable
             and (cluster, family) not in self.broken_families
@@ -137,6 +152,7 @@ def conditions_at(scenario, now_s):
         managers_up=not clusters("managers-lost"),
         drained=clusters("drain"),
         forbidden=clusters("forbid") | frozenset(scenario.forbidden),
+        demand=max((item.growth for item in active if item.kind == "surge"), default=1.0),
     )
 
 
