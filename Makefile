@@ -13,14 +13,13 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and the lab start hundreds of processes. Without cached bytecode, each would compile its imports again.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries soak-certificates check format reference golden test-upgrade test-install test-newest-dependencies test-newest-python newest-kubernetes pictures bench-tools bench bench-all test-sanitizers fuzz fuzz-api mutate endurance distance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander bad-changes access disaster release lock clean
+.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries soak-certificates check format reference golden test-upgrade test-install test-newest-dependencies test-newest-python newest-kubernetes pictures bench-tools bench bench-all fuzz fuzz-api mutate endurance distance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander bad-changes access disaster release lock clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 setup: .venv/.installed ## Create .venv and install etcd (needs Python 3.11 or later, make and git)
 	@.ci/setup etcd
-	@.ci/setup loop
 
 .venv/.installed: .ci/requirements.lock .ci/setup .ci/envoy_stubs.py pyproject.toml cluster-agents/pyproject.toml
 	@.ci/setup python
@@ -78,10 +77,6 @@ bench-all: bench-tools kubernetes-tools ## Run every script in tests/benchmarks 
 		name=$$(basename "$$script" .py); echo "== $$name"; \
 		PATH="$$PATH:/usr/sbin" $(BIN)/python -m "tests.benchmarks.$$name" || failed+=" $$name"; \
 	done; [ -z "$$failed" ] || { echo "failed:$$failed"; exit 1; }
-
-test-sanitizers: setup ## Run the compiled DNS loop's differential tests and fuzzer under AddressSanitizer and UBSan
-	@$(BIN)/python -m tests.fuzz.native_differential
-	@$(BIN)/python -m tests.fuzz.native_fuzz
 
 fuzz: setup ## Fuzz the DNS message and zone file parsers for FUZZ_SECONDS each (default 60; installs atheris)
 	@$(BIN)/python -c 'import atheris' 2>/dev/null || $(BIN)/python -m pip install --quiet atheris
@@ -157,7 +152,7 @@ soak-certificates: setup ## Run a lab through ten certificate lifetimes and a ro
 test-upgrade: setup ## Upgrade a fleet from the previous release process by process, under load (about 20 minutes)
 	@.ci/test upgrade
 
-test-install: setup ## Install gtm from the directory, a wheel and a git URL, and run each (needs PyPI and a C compiler)
+test-install: setup ## Install gtm from the directory, a wheel and a git URL, and run each (needs PyPI)
 	@$(BIN)/python -m tests.install.routes
 
 test-newest-dependencies: setup ## Install with the newest releases of all dependencies, and run the README's example (needs PyPI)
@@ -197,9 +192,7 @@ lock: setup ## Regenerate the hashed lock files for development and the images
 	$(COMPILE) --constraint .ci/requirements.lock --excludes <(echo gtm-traffic-manager) \
 		--output-file deploy/docker/agent.lock cluster-agents/pyproject.toml
 	echo hatchling | $(COMPILE) --constraint .ci/requirements.lock --output-file deploy/docker/build.lock -
-	printf 'auditwheel\npatchelf\n' | $(COMPILE) --constraint .ci/requirements.lock --output-file deploy/docker/auditwheel.lock -
 
 clean: ## Remove the virtual environment, caches and results
-	rm -f gtm/*/native/*.so
 	rm -rf .venv .mypy_cache .ruff_cache .pytest_cache .import_linter_cache .hypothesis .coverage build dist demo.json demo.html
 	find . -name __pycache__ -type d -prune -exec rm -rf {} +

@@ -4,9 +4,7 @@
 ARG PYTHON=docker.io/library/python:3.13.15-slim-bookworm
 
 FROM ${PYTHON} AS build
-# The wheel build compiles the C library. Only /opt/gtm is copied to the final image.
-# hadolint ignore=DL3008
-RUN apt-get update && apt-get install -y --no-install-recommends gcc libc6-dev && rm -rf /var/lib/apt/lists/*
+# Only /opt/gtm is copied to the final image.
 WORKDIR /source
 COPY deploy/docker/manager.lock deploy/docker/build.lock ./
 RUN python -m venv /opt/gtm \

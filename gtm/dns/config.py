@@ -80,12 +80,10 @@ class ProxyProtocolOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 class ServerOptions(msgspec.Struct, frozen=True, kw_only=True):
     """All options of one server. `nsid` is the server identifier (RFC 5001), or empty for none.
-    `compiled_loop` is auto, to use gtm.dns.native if it is built, or off. `key_files` hold the TSIG keys (RFC
-    8945).
+    `key_files` hold the TSIG keys (RFC 8945).
     """
 
     nsid: str = ""
-    compiled_loop: str = "auto"
     cookies: CookieOptions = CookieOptions()
     rates: ResponseRateLimits = ResponseRateLimits()
     """The response rate limits (RRL)."""

@@ -22,12 +22,10 @@ from typing import TYPE_CHECKING
 from gtm.dns.cache.entry import QueryLabels
 from gtm.dns.cache.rate_limited import RateLimitedResponder
 from gtm.dns.config import EncryptedDnsOptions, WorkerOptions
-from gtm.dns.ipc.messages import COMPILED, PROTOCOL, WorkerCommand, WorkerStatus
+from gtm.dns.ipc.messages import PROTOCOL, WorkerCommand, WorkerStatus
 from gtm.dns.ipc.state_dir import (
     pid_path,
 )
-from gtm.dns.native.loop import CompiledLoop, CompiledRateLimiter, load_loop
-from gtm.dns.native.tcp import CompiledTcp
 from gtm.dns.protocol.proxy_protocol import TrustedProxies
 from gtm.dns.serving.control_socket import ControlSocket
 from gtm.dns.serving.served_table import ServedTable
@@ -35,14 +33,12 @@ from gtm.dns.serving.udp_responder import BATCH_SIZE, UdpResponder
 from gtm.dns.transport.tcp import TcpConnections
 from gtm.dns.transport.tls import ReloadingCertificate
 from gtm.dns.transport.udp import DatagramSocket, bind_shared_socket, wrap_if_wildcard
-from gtm.native.build import NotBuilt
 from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
 from gtm.runtime.telemetry.streams import dropped_lines, protect_standard_streams
 
 if TYPE_CHECKING:
     from gtm.dns.transport.asyncio_thread import AsyncioTransportThread
 
-_OUTDATED_LOOP_MESSAGE = "the compiled loop is older than the table; run: python -m gtm.native.build"
 _SECRETS_RELOAD_INTERVAL_S = 2.0
 
 
@@ -52,22 +48,17 @@ class WorkerEventLoop:
     def __init__(self, options: WorkerOptions) -> None:
         self._options = options
         self._is_running = True
-        self._loop_status = COMPILED
         server = options.server
         self._options_json = server.to_text()
-        self._compiled_loop, rate_limiter = self._load_loop()
-        self._served = ServedTable(options, self._compiled_loop)
+        self._served = ServedTable(options)
         self._cache = self._served.cache
         self._rate_limited_responder = (
-            RateLimitedResponder(self._cache, server.rates, rate_limiter) if server.rates.active() else None
+            RateLimitedResponder(self._cache, server.rates) if server.rates.active() else None
         )
         self._trusted_proxies = TrustedProxies(server.proxied.trusted)
-        self._udp = UdpResponder(
-            self._cache, self._compiled_loop, self._rate_limited_responder, self._trusted_proxies
-        )
+        self._udp = UdpResponder(self._cache, self._rate_limited_responder, self._trusted_proxies)
         self._poller = select.epoll()
-        offload = CompiledTcp(self._compiled_loop) if self._compiled_loop is not None else None
-        self._tcp = TcpConnections(self._poller, self._served.answer_tcp, server.tcp, offload)
+        self._tcp = TcpConnections(self._poller, self._served.answer_tcp, server.tcp)
         self._certificate = (
             ReloadingCertificate(server.tls.certificate, server.tls.key) if server.tls.certificate else None
         )
@@ -125,12 +116,10 @@ class WorkerEventLoop:
         """Serve until stopped."""
         response_cache = self._cache
         drain = self._udp.select_drain()
-        if self._compiled_loop is not None:
-            self._compiled_loop.watch(list(self._udp_sockets))
         tick_at = time.monotonic() + 1.0
         reload_secrets_at = tick_at
         while self._is_running:
-            ready = self._poller.poll(1.0) if self._compiled_loop is None else self._wait_compiled()
+            ready = self._poller.poll(1.0)
             response_cache.now = time.time()
             for fd, events in ready:
                 sock = self._udp_sockets.get(fd)
@@ -150,27 +139,9 @@ class WorkerEventLoop:
                     self._served.install(response_cache.table)
         self._close()
 
-    def _load_loop(self) -> tuple[CompiledLoop | None, CompiledRateLimiter | None]:
-        """Load the compiled loop if it is enabled and built. `_loop_status` records the result."""
-        try:
-            return load_loop(self._options.server)
-        except NotBuilt as error:
-            self._loop_status = str(error)
-            return None, None
-
     def stop(self) -> None:
         """Stop the event loop after the current iteration."""
         self._is_running = False
-
-    def _wait_compiled(self) -> list[tuple[int, int]]:
-        """Let the compiled loop serve until an event needs Python, and return the ready non-UDP sockets."""
-        assert self._compiled_loop is not None
-        misses, fd = self._compiled_loop.wait(self._poller.fileno())
-        self._cache.now = time.time()
-        self._tcp.resume(time.monotonic())
-        if misses:
-            self._udp.answer_misses(self._udp_sockets[fd], misses)
-        return [(fd, events) for fd, events in self._poller.poll(0) if fd not in self._udp_sockets]
 
     def _handle_event(self, fd: int, event_mask: int) -> None:
         if fd in self._tcp:
@@ -191,8 +162,6 @@ class WorkerEventLoop:
                 self._served.install(self._cache.table.with_serial(command.serial))
         elif command.op == "watch":
             self._cache.removed_name_queries = dict.fromkeys(command.names, 0)
-            if self._compiled_loop is not None:
-                self._compiled_loop.set_removed_names(command.names)
         elif command.op == "share_poller" and attached_fds:
             self._control.share_poller(attached_fds[0])
         elif command.op == "quit":
@@ -209,8 +178,6 @@ class WorkerEventLoop:
         signer, removed = self._cache.secrets.signer, self._cache.removed_name_queries
         self._cache.removed_name_queries = dict.fromkeys(removed, 0)
         signer_loader = self._served.signer_loader
-        compiled_dropped = self._compiled_loop.dropped if self._compiled_loop is not None else 0
-        is_loop_outdated = self._compiled_loop is not None and self._compiled_loop.table_rejected
         return WorkerStatus(
             protocol=PROTOCOL,
             pid=os.getpid(),
@@ -221,12 +188,11 @@ class WorkerEventLoop:
             options=self._options_json,
             secrets_fault=self._served.secrets_error
             or (self._certificate.error if self._certificate else ""),
-            dropped=self._cache.dropped + compiled_dropped,
+            dropped=self._cache.dropped,
             counts=tuple((*labels, count) for labels, count in self._counts().items()),
             limited=self._rate_limited_responder.counts() if self._rate_limited_responder is not None else (),
             connections=len(self._tcp),
             accepted=self._tcp.accepted,
-            loop=_OUTDATED_LOOP_MESSAGE if is_loop_outdated else self._loop_status,
             ended=tuple(self._tcp.close_counts.items()),
             signatures=(signer.cache.created_count, signer.cache.hit_count) if signer else (0, 0),
             signing_s=signer_loader.signing_s if signer_loader is not None else 0.0,

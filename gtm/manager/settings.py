@@ -39,6 +39,8 @@ from gtm.settings.sections import (
 _MIN_RESPONSE_BYTES = 512
 _PEER_PORT = 5379
 
+NO_COMPILED_LOOP = "is not a setting, because DNS workers have no compiled loop. Delete this key"
+
 
 class CookieSettings(SettingsPart):
     """DNS cookies (RFC 7873). A valid cookie proves that the client's source address is not spoofed."""
@@ -183,10 +185,13 @@ class DnsSettings(SettingsPart):
     """Local addresses, one per address family, from which secondaries are notified and polled. The default
     is an address in `listen`.
     """
-    compiled_loop: Literal["auto", "off"] = "auto"
-    """`auto` uses the compiled query loop if it is built. `off` uses only Python. The responses are the
-    same.
-    """
+
+    @model_validator(mode="before")
+    @classmethod
+    def _reject_compiled_loop(cls, raw: object) -> object:
+        if isinstance(raw, dict) and "compiled_loop" in raw:
+            raise ValueError(f"compiled_loop: {NO_COMPILED_LOOP}")
+        return raw
 
     @field_validator("notify_source")
     @classmethod
@@ -203,7 +208,6 @@ class DnsSettings(SettingsPart):
             key_files=tuple(map(str, self.tsig_key_files)),
             tls=self._tls_options(),
             proxied=self._proxied_options(),
-            compiled_loop=self.compiled_loop,
             rates=ResponseRateLimits(**self.rate_limits.model_dump()),
             tcp=TcpLimits(
                 connections=tcp.connections, per_client=tcp.per_client, idle_s=tcp.idle, query_s=tcp.query

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Steered answers by built-in area beside gdnsd's geoip plugin, for random client subnets.
 
-    python -m tests.benchmarks.dns_areas [--seconds 2] [--rounds 9] [--loop auto|off]
+    python -m tests.benchmarks.dns_areas [--seconds 2] [--rounds 9]
 
 Both servers have one serving thread, the same full-size city file and the same five sites. Each query has one
 of 300,000 random /24 subnets. Before the runs, a sample of gtm's answers and scopes is checked.
@@ -24,7 +24,6 @@ import dns.query
 from prometheus_client import CollectorRegistry
 
 from gtm.dns.answer_table.table import AnswerTable
-from gtm.dns.config import ServerOptions
 from gtm.dns.geo.maxmind import GeographyCache
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.dns.table import compile_table
@@ -102,13 +101,13 @@ def check_answers(port: int, plan: RoutingPlan, table: AnswerTable, addresses: l
         assert fits == [True, False], scope
 
 
-async def measure(directory: Path, seconds: float, rounds: int, options: ServerOptions) -> dict[str, Samples]:
+async def measure(directory: Path, seconds: float, rounds: int) -> dict[str, Samples]:
     os.chmod(directory, 0o755)  # gdnsd may drop its privileges
     addresses = [block << 8 for block in random.Random(1).sample(range(1 << 16, 224 << 16), 300_000)]
     file, port, (plan, table) = directory / "queries.bin", free_port(), plan_and_table()
     file.write_bytes(b"".join(map(subnet_query, addresses)))
     async with AsyncExitStack() as stack:
-        pool = WorkerPool([("127.0.0.1", port)], 1, directory / "gtm", CollectorRegistry(), options=options)
+        pool = WorkerPool([("127.0.0.1", port)], 1, directory / "gtm", CollectorRegistry())
         await stack.enter_async_context(pool)
         await pool.publish(table)
         gdnsd = await asyncio.to_thread(start_gdnsd, directory / "gdnsd", free_port())
@@ -124,11 +123,11 @@ async def measure(directory: Path, seconds: float, rounds: int, options: ServerO
         return results
 
 
-def ratios(seconds: float = 2.0, rounds: int = 9, loop: str = "auto") -> dict[str, float]:
+def ratios(seconds: float = 2.0, rounds: int = 9) -> dict[str, float]:
     """Return gtm's rate and CPU per query, each divided by gdnsd's."""
     require_programs("dnsperf", "gdnsd")
     with tempfile.TemporaryDirectory() as directory:
-        results = asyncio.run(measure(Path(directory), seconds, rounds, ServerOptions(compiled_loop=loop)))
+        results = asyncio.run(measure(Path(directory), seconds, rounds))
     report({("areas", name): samples for name, samples in results.items()})
     rate, cpu = results["gtm"].ratios_to(results["gdnsd"])
     return {"dns_areas": rate, "dns_areas_cpu": cpu}
@@ -138,9 +137,8 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
     parser.add_argument("--seconds", type=float, default=2.0)
     parser.add_argument("--rounds", type=int, default=9)
-    parser.add_argument("--loop", choices=("auto", "off"), default="auto")
     given = parser.parse_args()
-    ratios(given.seconds, given.rounds, given.loop)
+    ratios(given.seconds, given.rounds)
     return 0
 
 

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Eight loads on one DNS worker, gdnsd, Knot and NSD in turn, by dnsperf: queries a second, CPU, ratios.
 
-    python -m tests.benchmarks.dns_peers [--seconds 2] [--rounds 2] [--load NAME] [--loop auto|off]
+    python -m tests.benchmarks.dns_peers [--seconds 2] [--rounds 2] [--load NAME]
 
 The same zone everywhere: 10,000 static names of four types, one weighted name, one steered by client
 network. Each server has one serving thread; runs alternate between the servers. CPU is the server's own, from
@@ -271,13 +271,12 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=2.0)
     parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--load", action="append", choices=LOADS)
-    parser.add_argument("--loop", choices=("auto", "off"), default="auto")
     given = parser.parse_args()
     if not shutil.which("dnsperf"):
         print("dnsperf is not installed: skipped (Debian: apt install dnsperf gdnsd knot nsd)")
         return 0
     with tempfile.TemporaryDirectory() as folder:
-        options = ServerOptions(compiled_loop=given.loop)
+        options = ServerOptions()
         runs = list(product(given.load or LOADS, STARTS))
         results = asyncio.run(measure(Path(folder), given.seconds, given.rounds, runs, options))
     print(f"{os.cpu_count()} cores, Python {sys.version.split()[0]}, dnsperf -q 200 -c 8 -T 1, medians")

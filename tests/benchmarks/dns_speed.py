@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Queries per second and CPU per query of one DNS worker against gdnsd, by dnsperf, in the same run.
 
-    python -m tests.benchmarks.dns_speed [--seconds 4] [--rounds 2] [--loop auto|off]
+    python -m tests.benchmarks.dns_speed [--seconds 4] [--rounds 2]
 
 Both answer a name with three weighted addresses (with EDNS), and random names that don't exist. Runs
 alternate between the servers, each with one process (gdnsd: one UDP thread); CPU time is the server's own,
@@ -27,7 +27,6 @@ from pathlib import Path
 
 from prometheus_client import CollectorRegistry
 
-from gtm.dns.config import ServerOptions
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.dns.table import compile_table
 from gtm.dns.zone import parse_zone
@@ -132,15 +131,13 @@ def our_table() -> "object":
     return compile_table([parse_zone(ZONE, "bench.test")], routing)
 
 
-async def measure(
-    folder: Path, seconds: float, rounds: int, options: ServerOptions
-) -> dict[tuple[str, str], Samples]:
+async def measure(folder: Path, seconds: float, rounds: int) -> dict[tuple[str, str], Samples]:
     """Alternate between the servers, loads and rounds."""
     loads = write_queries(folder)
     port = free_port()
     results: dict[tuple[str, str], Samples] = {}
     listen, registry = [("127.0.0.1", port)], CollectorRegistry()
-    async with WorkerPool(listen, 1, folder / "gtm", registry, options=options) as pool:
+    async with WorkerPool(listen, 1, folder / "gtm", registry) as pool:
         await pool.publish(our_table())  # type: ignore[arg-type]
         servers = {"gtm": (port, pool.pids()[0])}
         peer: subprocess.Popen[bytes] | None = None
@@ -193,14 +190,12 @@ def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
     parser.add_argument("--seconds", type=float, default=4.0)
     parser.add_argument("--rounds", type=int, default=2)
-    parser.add_argument("--loop", choices=("auto", "off"), default="auto")
     given = parser.parse_args()
     if not shutil.which("dnsperf"):
         print("dnsperf is not installed: skipped (Debian: apt install dnsperf gdnsd)")
         return 0
     with tempfile.TemporaryDirectory() as folder:
-        options = ServerOptions(compiled_loop=given.loop)
-        results = asyncio.run(measure(Path(folder), given.seconds, given.rounds, options))
+        results = asyncio.run(measure(Path(folder), given.seconds, given.rounds))
     print(f"{os.cpu_count()} cores, Python {sys.version.split()[0]}, dnsperf -q 200 -c 8, medians")
     print(json.dumps(report(results)))
     return 0

@@ -6,8 +6,7 @@
 dnsperf reads a text file and queries the names in turn. The load stays below the limit, and gdnsd has no rate
 limiting. Runs alternate between the servers, and each run is printed.
 
-The compiled loop answers a name with one A record by itself. With more `--records`, Python renders each
-rotation once, so the first runs show the cost of an empty answer cache.
+Each rotation of `--records` is rendered once, so the first runs show the cost of an empty answer cache.
 """
 
 import argparse

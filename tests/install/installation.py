@@ -19,16 +19,11 @@ from tests.support.hosted_failover import check_starter_failover
 from tests.support.ports import free_port
 from tests.support.waiting import until_answered
 
-_LOAD_LIBRARIES = """
-from gtm.dns.native.loop import load_library
-assert load_library()
-"""
 _IMPORT_ALL = """
 import importlib, pkgutil, sys
 package = importlib.import_module(sys.argv[1])
 for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
-    if "-" not in module.name:  # a C library, which ctypes loads
-        importlib.import_module(module.name)
+    importlib.import_module(module.name)
 """
 
 
@@ -52,7 +47,6 @@ class Installation:
         command = [self.bin / "python", "-m", "pip", "install", "--quiet", "--only-binary", ":all:"]
         environment = os.environ | {"PATH": str(self.bin), "CC": ""}
         subprocess.run([*command, *arguments], cwd=ROOT, env=environment, check=True)
-        assert not list(self.packages.glob("gtm/**/*.so")), "the build found a compiler"
 
     def run(self, program, *arguments, status=0):
         """Run an installed program, check its exit status and return its output."""
@@ -69,9 +63,6 @@ class Installation:
 
     def check_imports(self, package):
         self.run("python", "-c", _IMPORT_ALL, package)
-
-    def check_c_libraries(self):
-        self.run("python", "-c", _LOAD_LIBRARIES)
 
     def check_examples(self):
         self.run("gtm", "examples", "examples")

@@ -94,7 +94,6 @@ def main(names):
             installation = Installation(Path(scratch))
             routes[name](installation)
             installation.check_imports("gtm")
-            installation.check_c_libraries()
             installation.check_examples()
             installation.check_up()
         print(f"{name}: passed", flush=True)

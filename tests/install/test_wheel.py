@@ -4,7 +4,6 @@
 They link the declared dependencies, and no other package, from the development environment.
 """
 
-import os
 import subprocess
 import sys
 import tomllib
@@ -16,7 +15,6 @@ from packaging.requirements import Requirement
 from packaging.utils import parse_wheel_filename
 
 from gtm import __version__
-from gtm.native.build import NotBuilt, find_compiler
 from tests.architecture.tree import ROOT
 from tests.install.installation import Installation
 
@@ -33,9 +31,9 @@ asyncio.run(target._provider.read_zone())
 """
 
 
-def build(source, target, output, **environment):
+def build(source, target, output):
     command = [sys.executable, "-m", "hatchling", "build", "--target", target, "--directory", output]
-    subprocess.run(command, cwd=source, env=os.environ | environment, check=True)
+    subprocess.run(command, cwd=source, check=True)
     (built,) = output.iterdir()
     return built
 
@@ -108,25 +106,8 @@ def test_a_missing_extra_is_named(installed):
         assert f"pip install '.[{extra}]'" in installed.run("python", "-c", READ_ZONE, extra, status=1)
 
 
-def test_wheel_has_the_c_libraries_and_a_platform_tag(wheel, installed):
-    try:
-        find_compiler()
-    except NotBuilt as error:
-        pytest.skip(str(error))
-    (tag,) = parse_wheel_filename(wheel.name)[3]
-    assert (tag.interpreter, tag.abi) == ("py3", "none")
-    assert tag.platform != "any"
-    installed.check_c_libraries()
-
-
-@pytest.mark.parametrize(
-    "environment", [{"PATH": "/nonexistent", "CC": ""}, {"CC": "false"}], ids=["missing", "failing"]
-)
-def test_wheel_is_pure_without_a_working_compiler(source, tmp_path, environment):
-    built = build(source, "wheel", tmp_path, **environment)
-    assert built.name.endswith("-py3-none-any.whl")
-    with zipfile.ZipFile(built) as archive:
-        assert not [name for name in archive.namelist() if name.endswith(".so")]
+def test_one_wheel_fits_every_platform(wheel):
+    assert wheel.name.endswith("-py3-none-any.whl")
 
 
 def test_examples_are_bundled_and_overwrite_nothing(installed):

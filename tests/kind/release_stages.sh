@@ -32,7 +32,7 @@ stage_release_build() {
     mv "$root/dist" "$release_work"
     (cd "$release_work" && sha256sum --check --quiet SHA256SUMS)
     python -m venv --without-pip "$release_work/venv"
-    python -m pip --python "$release_work/venv/bin/python" install --quiet --no-compile "$release_work"/*manylinux*.whl
+    python -m pip --python "$release_work/venv/bin/python" install --quiet --no-compile "$release_work"/gtm_traffic_manager-*.whl
     gunzip "$release_work"/gtm-images-*.tar.gz
 }
 

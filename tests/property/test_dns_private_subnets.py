@@ -13,12 +13,10 @@ from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.cache.response_cache import ResponseCache
 from gtm.dns.geo.client_map import compile_client_map, places_of
 from gtm.dns.geo.maxmind import read_geography
-from gtm.dns.native.loop import CompiledLoop, load_library
 from gtm.dns.table import compile_table
 from gtm.dns.tools.client_subnets import subnets_by_locality
 from gtm.dns.zone import parse_zone
 from gtm.model.document import ClientMapSpec
-from gtm.native.build import DNS_LOOP
 from tests.support.dns import ZONE, plan, route, service
 from tests.support.mmdb import write_mmdb
 
@@ -75,17 +73,13 @@ def test_no_scope_covers_a_subnet_with_another_answer():
 
 
 @pytest.mark.parametrize("transport", ["udp", "tcp"])
-def test_the_cache_and_the_compiled_loop_give_the_same_responses(transport):
-    DNS_LOOP.build()
-    loop = CompiledLoop(load_library(), 7)
-    cache = ResponseCache(TABLE, ResponderSettings(), lambda _: 0, loop)
+def test_the_cache_gives_the_same_responses(transport):
+    cache = ResponseCache(TABLE, ResponderSettings(), lambda _: 0)
     for subnet, resolver in product(SUBNETS, RESOLVERS):
         wire, address = query(subnet), ip_address(resolver)
         expected = {answer(wire, address, TABLE, transport=transport, draw=draw) for draw in range(4)}
         cache.answer(wire, resolver)
         assert all(cache.answer(wire, resolver, transport) in expected for _ in range(4))
-        compiled = loop.answer(wire, address.packed, 0, over_tcp=transport == "tcp")
-        assert compiled is None if subnet.startswith("::ffff:") else compiled in expected
 
 
 def test_a_private_subnet_that_the_geoip_file_locates_keeps_its_location(tmp_path):

@@ -1,18 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """The data structures of the response cache: entries, their variants, pools and metric labels.
 
-gtm.dns.cache.response_cache creates and serves the entries. The compiled loop, the front cache,
-receives the same variants in its own format.
+gtm.dns.cache.response_cache creates and serves the entries.
 """
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable
 from dataclasses import dataclass
 from enum import StrEnum
-from typing import Protocol
 
-from gtm.dns.answer import ResponderSettings, Response
+from gtm.dns.answer import Response
 from gtm.dns.answer_table.steering import FALLBACK, VariantCycle
-from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.geo.ranges import IPAddress
 from gtm.dns.protocol.message import Rcode
 
@@ -34,48 +31,6 @@ class DnsAnswerKind(StrEnum):
     REFERRAL = "referral"
     REFUSED = "refused"
     ERROR = "error"
-
-
-@dataclass(frozen=True, slots=True, kw_only=True)
-class NativeCacheVariant:
-    """One variant of a response, in the format of the compiled loop.
-
-    `name` is lowercase. `header` is the 12-byte header, whose counts exclude OPT. `records_wire` holds the
-    records between the question and OPT, and `ede_option` the last EDNS option. `requires_dnssec_ok`
-    restricts the entry to queries with the DO bit, in a table that has a signed zone.
-    """
-
-    name: bytes
-    qtype: int
-    locality_index: int
-    is_steered: bool
-    next_variant_index: Callable[[], int]
-    variant_count: int
-    variant_index: int
-    header: bytes
-    records_wire: bytes
-    ede_option: bytes
-    metric_labels: QueryLabels
-    requires_dnssec_ok: bool
-
-
-class FrontCache(Protocol):
-    """A cache that answers queries before Python sees them and shares its counters (gtm.dns.native)."""
-
-    def set_table(self, table: AnswerTable, secrets: ResponderSettings) -> bool:
-        """Switch to this table and clear the cache."""
-
-    def create_rotation(self, variant_order: Sequence[int]) -> Callable[[], int] | None:
-        """Return a shared counter over the cycle, or None if one cannot be allocated."""
-
-    def add_entry(self, entry: NativeCacheVariant) -> bool:
-        """Add an entry. Return False if the cache is full."""
-
-    def clear(self) -> None:
-        """Clear the cache."""
-
-    def counts(self) -> Iterator[tuple[QueryLabels, int]]:
-        """Yield the number of queries answered by label set. A label set may appear twice."""
 
 
 @dataclass(slots=True)
@@ -126,52 +81,6 @@ _LABELED_META_TYPES = frozenset((251, 252, 255))
 def query_labels(qtype: int, rcode: int, decision: DnsAnswerKind, cluster_and_reason: str) -> QueryLabels:
     """Return the metric labels for a response. Rare query types share one label."""
     return qtype if qtype <= 65 or qtype in _LABELED_META_TYPES else 0, rcode, decision, cluster_and_reason
-
-
-def to_native_entry(
-    entry: CacheEntry,
-    variant_index: int,
-    response: Response,
-    metric_labels: QueryLabels,
-    *,
-    table_has_signed_zone: bool,
-) -> NativeCacheVariant | None:
-    """Convert a variant for the compiled loop.
-
-    Return None if it is truncated or depends on more than the name, type and locality.
-    `table_has_signed_zone` means that the table has a signed zone, so the DO bit matters too.
-    """
-    result, wire = response.lookup_result, response.wire
-    if result is None or (result.authority and not result.is_signed) or wire[2] & 0x02:
-        return None
-    qname_end = entry.normalized_query.find(b"\0", 12) + 1
-    edns_flags = (
-        entry.normalized_query[qname_end + 11]
-        if table_has_signed_zone and len(entry.normalized_query) > qname_end + 4
-        else 0
-    )
-    if edns_flags & 0xC0 == 0xC0:  # the CO flag changes the RCODE of a denial
-        return None
-    ede_option = entry.ede_option_encodings[0] if entry.ede_option_encodings else b""
-    opt_size = 11 + len(ede_option) if len(entry.normalized_query) > qname_end + 4 else 0
-    expected_additionals = sum(len(rrset.rdatas) for rrset in (*result.glue, *result.additional))
-    additionals = int.from_bytes(wire[10:12], "big") - (opt_size > 0)
-    if additionals != expected_additionals or (opt_size and not wire.endswith(ede_option)):
-        return None
-    return NativeCacheVariant(
-        name=entry.normalized_query[12:qname_end],
-        qtype=entry.qtype,
-        locality_index=entry.locality_index,
-        is_steered=entry.is_steered,
-        next_variant_index=entry.next_variant_index,
-        variant_count=len(entry.variants),
-        variant_index=variant_index,
-        header=wire[:10] + additionals.to_bytes(2, "big"),
-        records_wire=wire[qname_end + 4 : len(wire) - opt_size],
-        ede_option=ede_option,
-        metric_labels=metric_labels,
-        requires_dnssec_ok=edns_flags & 0x80 != 0,
-    )
 
 
 def decision_of(response: Response) -> DnsAnswerKind:

@@ -5,15 +5,12 @@ Every UDP response counts, unless a valid cookie proves the client's address. Th
 gtm.dns.responder.response_rate_limit. The wrapper is separate so that servers without limits pay nothing.
 """
 
-from collections.abc import Mapping
 from ipaddress import ip_address
-from typing import Protocol
 
 from gtm.dns.cache.response_cache import ResponseCache
 from gtm.dns.responder.response_rate_limit import (
     RateLimitAction,
     RateLimiter,
-    ResponseKind,
     ResponseRateLimits,
     classify_response,
     client_prefix,
@@ -23,31 +20,13 @@ from gtm.dns.responder.response_rate_limit import (
 _MAX_HOSTS = 65536
 
 
-class RateLimitAccounts(Protocol):
-    """The part of RateLimiter that the compiled loop implements too."""
-
-    @property
-    def counts(self) -> Mapping[tuple[ResponseKind, RateLimitAction], int]:
-        """The number of limited responses."""
-
-    def charge(
-        self, client_network: bytes, kind: ResponseKind, response_key: bytes, now: float
-    ) -> RateLimitAction:
-        """Charge a response, and return its action."""
-
-
 class RateLimitedResponder:
-    """Applies rate limits to the responses of one worker. The compiled loop supplies `native_limiter`."""
+    """Applies rate limits to the responses of one worker."""
 
-    def __init__(
-        self,
-        cache: ResponseCache,
-        limits: ResponseRateLimits,
-        native_limiter: RateLimitAccounts | None = None,
-    ) -> None:
+    def __init__(self, cache: ResponseCache, limits: ResponseRateLimits) -> None:
         self._cache = cache
         self._limits = limits
-        self._limiter = RateLimiter(limits) if native_limiter is None else native_limiter
+        self._limiter = RateLimiter(limits)
         self._prefixes: dict[str, bytes] = {}
 
     def answer(self, query: bytes, client_ip: str, now: float) -> bytes | None:

@@ -16,14 +16,12 @@ from gtm.dns.cache.entry import (
     CachedDnsVariant,
     CacheEntry,
     DnsAnswerKind,
-    FrontCache,
     LocalityResponsePool,
     QueryCounter,
     QueryLabels,
     VariantRotationKey,
     decision_of,
     query_labels,
-    to_native_entry,
     with_fallback_decision,
 )
 from gtm.dns.cache.fast_negative import NegativeResponder
@@ -60,9 +58,7 @@ class ResponseCache:
         table: AnswerTable,
         secrets: ResponderSettings,
         pick_cycle_start: Callable[[int], int],
-        front_cache: FrontCache | None = None,
     ) -> None:
-        self._front_cache = front_cache
         self._secrets = secrets
         self._pick_cycle_start = pick_cycle_start
         self._counters: dict[QueryLabels, QueryCounter] = {}
@@ -91,10 +87,6 @@ class ResponseCache:
         A name whose cycle is unchanged keeps its counter, so its shares stay exact.
         """
         self.table = table
-        if self._front_cache is not None:
-            self._front_cache.set_table(
-                table, self._secrets
-            )  # first, because it refers to the old table's counters
         self._previous_rotations = self._rotations
         self._rotations = {}
         nocookie_size = self._secrets.nocookie_size  # a query without options has no cookie
@@ -391,8 +383,7 @@ class ResponseCache:
     def _start_rotation(self, variant_order: tuple[int, ...]) -> Callable[[], int]:
         start = self._pick_cycle_start(len(variant_order))
         variant_order = variant_order[start:] + variant_order[:start]
-        shared = self._front_cache.create_rotation(variant_order) if self._front_cache is not None else None
-        return cycle(variant_order).__next__ if shared is None else shared
+        return cycle(variant_order).__next__
 
     def render_variant(self, entry: CacheEntry, variant_index: int) -> CachedDnsVariant | None:
         """Render and cache the variant at `variant_index`."""
@@ -405,32 +396,7 @@ class ResponseCache:
         decision = with_fallback_decision(entry.decision, label)
         variant = (rendered_response.wire[2:], self._counter(entry.qtype, entry.rcode, decision, label))
         entry.variants[variant_index] = variant
-        if self._front_cache is not None:
-            labels = query_labels(entry.qtype, entry.rcode, decision, label)
-            native_entry = to_native_entry(
-                entry,
-                variant_index,
-                rendered_response,
-                labels,
-                table_has_signed_zone=self.table.has_signed_zone,
-            )
-            if native_entry is not None and not self._front_cache.add_entry(native_entry):
-                self._clear_caches(entry, variant_index)
-                self._front_cache.add_entry(native_entry)
         return variant
-
-    def _clear_caches(self, current_entry: CacheEntry, variant_index: int) -> None:
-        """Clear both caches. Otherwise entries in Python would never reach the front cache again."""
-        assert self._front_cache is not None
-        self._front_cache.clear()
-        for pool in (*self._udp_pools, *self._tcp_pools):
-            pool.rotate()
-            pool.old = {}
-        self._entry_count = self._raw_key_count = 0
-        current_entry.variants[:] = [
-            variant if position == variant_index else None
-            for position, variant in enumerate(current_entry.variants)
-        ]
 
     def _answer_uncached(self, query: bytes, client_ip: str, transport: str) -> bytes | None:
         """Answer without caching, but advance the same counters as cached responses do."""
@@ -478,8 +444,4 @@ class ResponseCache:
 
     def counts(self) -> Iterator[tuple[QueryLabels, int]]:
         """Yield query counts by type, RCODE, decision and cluster. The counts survive table changes."""
-        counts = {labels: counter[0] for labels, counter in self._counters.items()}
-        if self._front_cache is not None:
-            for labels, count in self._front_cache.counts():
-                counts[labels] = counts.get(labels, 0) + count
-        yield from counts.items()
+        return ((labels, counter[0]) for labels, counter in self._counters.items())

@@ -8,9 +8,6 @@ from gtm.model.ids import ErrorText
 PROTOCOL = 4
 """The control protocol version. The supervisor replaces workers that use another version."""
 
-COMPILED = "compiled"
-"""The value of `WorkerStatus.loop` when a worker uses the compiled loop."""
-
 TypeRcodeDecisionClusterAndCount = tuple[int, int, str, str, int]
 """The labels of a query counter, followed by its value."""
 RateLimitKindActionAndCount = tuple[str, str, int]
@@ -23,8 +20,6 @@ NameAndQueryCount = tuple[bytes, int]
 """A DNS name and the number of queries for it."""
 ServerOptionsJson = str
 """A `ServerOptions`, encoded as JSON."""
-CompiledLoopStatusText = str
-"""`COMPILED`, or the reason why the worker runs the Python loop."""
 
 
 class WorkerCommand(msgspec.Struct, frozen=True):
@@ -67,8 +62,6 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     """The number of open TCP connections."""
     accepted: int = 0
     """The number of accepted TCP connections."""
-    loop: CompiledLoopStatusText = ""
-    """COMPILED, or the reason for the fallback to Python."""
     ended: tuple[TcpCloseReasonAndCount, ...] = ()
     """TCP connections that the server closed, as rows of reason and count."""
     signatures: SignaturesCreatedAndReused = (0, 0)

@@ -21,7 +21,6 @@ from gtm.dns.ipc.state_dir import (
     load_tsig_keys,
     read_table,
 )
-from gtm.dns.native.loop import CompiledLoop
 from gtm.dns.transfer.journal import ZoneJournals
 from gtm.dns.transfer.xfr import transfer
 from gtm.model.errors import ConfigError
@@ -31,7 +30,7 @@ from gtm.runtime.files.changes import WatchedFiles
 class ServedTable:
     """Starts with the table in the state directory. After a failed load, the previous data stays in use."""
 
-    def __init__(self, options: WorkerOptions, compiled_loop: CompiledLoop | None) -> None:
+    def __init__(self, options: WorkerOptions) -> None:
         self._options = options
         self.table_error = ""
         self.secrets_error = ""
@@ -44,7 +43,7 @@ class ServedTable:
             nocookie_size=server.cookies.nocookie_size,
             keepalive_s=server.tcp.idle_s,
         )
-        self.cache = ResponseCache(table, secrets, random.SystemRandom().randrange, compiled_loop)
+        self.cache = ResponseCache(table, secrets, random.SystemRandom().randrange)
         self.cache.now = time.time()
         self.signer_loader = _create_signer_loader(server.dnssec)
         self._journal = ZoneJournals()

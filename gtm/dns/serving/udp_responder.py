@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Answers the queries that wait on a worker's UDP sockets, in Python or with the compiled loop."""
+"""Answers the queries that wait on a worker's UDP sockets."""
 
 import contextlib
 import time
@@ -7,10 +7,9 @@ from collections.abc import Callable
 
 from gtm.dns.cache.rate_limited import RateLimitedResponder
 from gtm.dns.cache.response_cache import ResponseCache
-from gtm.dns.native.loop import MAX_QUERIES_PER_CALL, CompiledLoop
 from gtm.dns.protocol.message import MalformedMessageError
 from gtm.dns.protocol.proxy_protocol import TrustedProxies, read_proxy_header
-from gtm.dns.transport.udp import DatagramSocket, UdpPeerAddress
+from gtm.dns.transport.udp import DatagramSocket
 
 BATCH_SIZE = 128
 _MAX_QUERY_BYTES = 4096
@@ -22,19 +21,15 @@ class UdpResponder:
     def __init__(
         self,
         cache: ResponseCache,
-        compiled_loop: CompiledLoop | None,
         rate_limited_responder: RateLimitedResponder | None,
         trusted_proxies: TrustedProxies,
     ) -> None:
         self._cache = cache
-        self._compiled_loop = compiled_loop
         self._rate_limited_responder = rate_limited_responder
         self._trusted_proxies = trusted_proxies
 
     def select_drain(self) -> Callable[[DatagramSocket, int], None]:
         """Return the function that answers up to a given number of queries on a socket."""
-        if self._compiled_loop is not None:
-            return self._drain_compiled
         return self._drain if self._rate_limited_responder is None else self._drain_limited
 
     def _drain(self, sock: DatagramSocket, max_queries: int) -> None:
@@ -72,17 +67,6 @@ class UdpResponder:
         except OSError:
             return  # an ICMP error for an earlier response; the socket is still usable
 
-    def _drain_compiled(self, sock: DatagramSocket, max_queries: int) -> None:
-        """Like `_drain`, but use the compiled loop and answer only its misses in Python."""
-        assert self._compiled_loop is not None
-        now = int(self._cache.now)
-        fd, serve = sock.fileno(), self._compiled_loop.serve
-        drained = False
-        while not drained and max_queries > 0:
-            misses, drained = serve(fd, now)
-            max_queries -= len(misses) or MAX_QUERIES_PER_CALL
-            self.answer_misses(sock, misses)
-
     def _drain_limited(self, sock: DatagramSocket, max_queries: int) -> None:
         """Like `_drain`, but apply response rate limiting."""
         assert self._rate_limited_responder is not None
@@ -96,24 +80,6 @@ class UdpResponder:
                         sock.sendto(reply, peer)
                     except OSError:
                         self._cache.dropped += 1
-
-    def answer_misses(
-        self, sock: DatagramSocket, unanswered_queries: list[tuple[bytes, UdpPeerAddress]]
-    ) -> None:
-        """Answer the queries that the compiled loop could not answer."""
-        response_cache, rate_limited, now = self._cache, self._rate_limited_responder, time.monotonic()
-        for query, peer in unanswered_queries:
-            if not peer[1]:
-                continue
-            if rate_limited is None:
-                reply = response_cache.answer(query, peer[0])
-            else:
-                reply = rate_limited.answer(query, peer[0], now)
-            if reply is not None:
-                try:
-                    sock.sendto(reply, peer)
-                except OSError:
-                    response_cache.dropped += 1
 
     def answer_proxied(self, sock: DatagramSocket) -> None:
         """Answer UDP queries that load balancers forward with a PROXY protocol header."""

@@ -9,7 +9,7 @@ from typing import TypeVar
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from gtm.dns.ipc.messages import COMPILED, WorkerStatus
+from gtm.dns.ipc.messages import WorkerStatus
 from gtm.dns.protocol.message import Rcode
 from gtm.dns.rdata.parser import type_name
 from gtm.runtime.telemetry.streams import count_lines_dropped_by_child
@@ -33,9 +33,6 @@ class WorkerCounters:
             ["kind", "verdict"],
             registry=registry,
         )
-        self._compiled_loop_workers = Gauge(
-            "gtm_dns_compiled_loop", "Workers that answer through the compiled loop.", registry=registry
-        )
         self._connections = Gauge("gtm_dns_tcp_connections", "Open TCP connections.", registry=registry)
         self._accepted = Counter("gtm_dns_tcp_accepted", "TCP connections accepted.", registry=registry)
         self._closed_connections = Counter(
@@ -54,7 +51,6 @@ class WorkerCounters:
         self._dropped.inc(status.dropped - previous.dropped)
         count_lines_dropped_by_child(status.dropped_log_lines - previous.dropped_log_lines)
         self._accepted.inc(status.accepted - previous.accepted)
-        self._compiled_loop_workers.set(sum(worker.loop == COMPILED for worker in self._last_status.values()))
         self._signing.add(previous, status)
         self._signing.workers_missing_keys.set(
             sum(bool(worker.signing_fault) for worker in self._last_status.values())

@@ -21,7 +21,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.dns.answer_table.table import AnswerTable, AnswerTableError
 from gtm.dns.config import ServerOptions
-from gtm.dns.ipc.messages import COMPILED, WorkerCommand, WorkerStatus
+from gtm.dns.ipc.messages import WorkerCommand, WorkerStatus
 from gtm.dns.ipc.state_dir import (
     load_cookie_secrets,
     load_table,
@@ -82,7 +82,6 @@ class WorkerPool:
         self._table_fd: int | None = None
         self._confirmed_at = -math.inf
         self._secrets_error = self._signing_error = ""
-        self._loop_status = ""
         self._locks: list[socket.socket | IO[str]] = []
         self._tasks: list[asyncio.Task[None]] = []
         self._publish_lock = asyncio.Lock()
@@ -332,10 +331,6 @@ class WorkerPool:
         if status.signing_fault and status.signing_fault != self._signing_error:
             _log.error("dns_signing_fault", slot=worker_index, reason=status.signing_fault)
         self._signing_error = status.signing_fault
-        if status.loop != self._loop_status:
-            self._loop_status = status.loop
-            reason = {} if status.loop == COMPILED else {"reason": status.loop}
-            _log.info("dns_loop", loop="python" if reason else COMPILED, **reason)
         self._starts.labels(str(worker_index)).set(self._slots[worker_index].starts)
         table = self._published
         if table is None or self._is_stale:

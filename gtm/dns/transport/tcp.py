@@ -12,7 +12,6 @@ import socket
 from collections import Counter
 from collections.abc import Callable, Iterator
 from enum import StrEnum
-from typing import Protocol
 
 from gtm.dns.config import TcpLimits
 from gtm.dns.protocol.message import MalformedMessageError
@@ -27,22 +26,6 @@ _READ_EVENTS = select.EPOLLIN | select.EPOLLRDHUP
 
 QueryHandler = Callable[[bytes, str], bytes | Iterator[bytes] | None]
 """Returns a response, a lazy iterator over the messages of a transfer, or None for no response."""
-
-
-class TcpOffload(Protocol):
-    """Answers queries on connections that have nothing buffered here (gtm.dns.native.tcp)."""
-
-    def add(self, fd: int, client_ip: str) -> None:
-        """Serve this connection from `client_ip`."""
-
-    def remove(self, fd: int) -> None:
-        """Stop serving this connection."""
-
-    def activity(self) -> list[tuple[float, int]]:
-        """Return the monotonic time of the last answer and the descriptor of each connection served."""
-
-    def unfinished(self) -> tuple[int, bytes, bytes] | None:
-        """Return the descriptor, unanswered input and unsent output of the connection that needs Python."""
 
 
 class CloseReason(StrEnum):
@@ -90,7 +73,6 @@ class _Connection:
         "client",
         "host",
         "is_input_closed",
-        "is_offloaded",
         "output",
         "query_started_at",
         "received",
@@ -112,7 +94,6 @@ class _Connection:
         self.transfer_messages: Iterator[bytes] | None = None
         self.is_input_closed = False
         self.awaits_proxy_header = False
-        self.is_offloaded = False
 
     @property
     def tls_socket(self) -> SecureSocket | None:
@@ -123,11 +104,6 @@ class _Connection:
     def tls_wants_write(self) -> bool:
         """Whether TLS must write before anything can be read."""
         return self.tls_socket is not None and self.tls_socket.wants_write
-
-    def can_offload(self) -> bool:
-        """Return whether the next bytes on the socket start a query, and nothing is waiting to be sent."""
-        pending = self.received or self.output or self.transfer_messages is not None
-        return not (pending or self.is_input_closed or self.awaits_proxy_header or self.tls_socket)
 
     def has_pending_work(self) -> bool:
         """Return whether a complete query or the rest of a transfer is pending."""
@@ -140,15 +116,8 @@ class _Connection:
 class TcpConnections:
     """A worker's TCP connections. At the limit, the longest idle one is closed (RFC 9210 section 4)."""
 
-    def __init__(
-        self,
-        poller: select.epoll,
-        answer_query: QueryHandler,
-        limits: TcpLimits,
-        compiled_fast_path: TcpOffload | None = None,
-    ) -> None:
+    def __init__(self, poller: select.epoll, answer_query: QueryHandler, limits: TcpLimits) -> None:
         self._poller = poller
-        self._offload = compiled_fast_path
         self._answer_query = answer_query
         self._limits = limits
         self._connections: dict[int, _Connection] = {}
@@ -211,30 +180,6 @@ class TcpConnections:
         self._connections[fd] = connection
         self.accepted += 1
         self._poller.register(fd, _READ_EVENTS)
-        self._set_offloaded(fd, connection, connection.can_offload())
-
-    def _set_offloaded(self, fd: int, connection: _Connection, use_compiled_loop: bool) -> None:
-        if self._offload is None or use_compiled_loop == connection.is_offloaded:
-            return
-        connection.is_offloaded = use_compiled_loop
-        if use_compiled_loop:
-            self._offload.add(fd, connection.host)
-        else:
-            self._offload.remove(fd)
-
-    def resume(self, now: float) -> None:
-        """Take over from the offload. Call this once after each of its runs, before any other method."""
-        if self._offload is None:
-            return
-        for used_at, fd in sorted(self._offload.activity()):
-            connection = self._connections[fd] = self._connections.pop(fd)
-            connection.used_at = used_at
-        unfinished = self._offload.unfinished()
-        if unfinished is not None:
-            fd, received, output = unfinished
-            self._connections[fd].received += received
-            self._connections[fd].output += output
-            self.handle(fd, 0, now)
 
     def handle(self, fd: int, events: int, now: float) -> None:
         """Read, answer and write as much as possible without blocking."""
@@ -259,7 +204,6 @@ class TcpConnections:
             self._close(fd)
         else:
             self._rearm(connection)
-            self._set_offloaded(fd, connection, connection.can_offload())
 
     def expire(self, now: float) -> None:
         """Close connections that are idle for too long or send a query too slowly."""
@@ -383,7 +327,6 @@ class TcpConnections:
 
     def _close(self, fd: int) -> None:
         connection = self._connections.pop(fd)
-        self._set_offloaded(fd, connection, False)
         if connection.client:
             self._limiter.release(connection.client)
         with contextlib.suppress(OSError):

@@ -27,7 +27,6 @@ from gtm.dns.ipc.state_dir import COOKIE_FILE
 from gtm.dns.responder.response_rate_limit import ResponseRateLimits
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.model.errors import ConfigError
-from gtm.native.build import DNS_LOOP
 from tests.support.dns import addresses, table
 from tests.support.ports import free_port
 from tests.support.skips import not_applicable
@@ -226,10 +225,9 @@ async def test_a_missing_secret_file_fails_startup_with_the_reason(tmp_path: Pat
             pass
 
 
-@pytest.mark.parametrize("loop", ["auto", "off"])
-async def test_a_udp_flood_is_rate_limited_while_tcp_is_answered(tmp_path: Path, loop: str) -> None:
+async def test_a_udp_flood_is_rate_limited_while_tcp_is_answered(tmp_path: Path) -> None:
     """ISC RRL limits amplification. RFC 7766 section 5: TC makes legitimate clients retry over TCP."""
-    limits = ServerOptions(rates=ResponseRateLimits(answers_per_s=50, slip=2), nsid="n1", compiled_loop=loop)
+    limits = ServerOptions(rates=ResponseRateLimits(answers_per_s=50, slip=2), nsid="n1")
     async with serving(tmp_path, limits) as (port, pool, registry):
         with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as sock:
             sock.connect(("127.0.0.1", port))
@@ -249,9 +247,6 @@ async def test_a_udp_flood_is_rate_limited_while_tcp_is_answered(tmp_path: Path,
         assert abs(2 * slipped - (400 - answered)) <= 1
         await pool.digests()
         drops = registry.get_sample_value("gtm_dns_rate_limited_total", {"kind": "answer", "verdict": "drop"})
-        assert registry.get_sample_value("gtm_dns_compiled_loop") == (
-            loop == "auto" and DNS_LOOP.path().exists()
-        )
         assert drops is not None
         assert abs(drops - slipped) <= 1
         message = dns.message.make_query("www.example.com", "A")

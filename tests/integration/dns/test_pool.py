@@ -25,13 +25,11 @@ from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
 from gtm.dns.config import ServerOptions
-from gtm.dns.ipc.messages import COMPILED
 from gtm.dns.ipc.state_dir import TABLE_FILE, load_table
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.dns.supervisor.worker_process import WorkerSlot, WorkerUnresponsive
 from gtm.dns.tools.client import query
 from gtm.model.errors import ConfigError
-from gtm.native.build import DNS_LOOP
 from tests.support.dns import addresses, plan, route, service, table
 from tests.support.ports import free_port
 from tests.support.waiting import until, until_answered
@@ -39,20 +37,15 @@ from tests.support.waiting import until, until_answered
 pytestmark = pytest.mark.integration
 
 HOST = "web.shop.example.com"
-LOOPS = ("auto", "off")
-"""Answered through the compiled loop, where it is built, and in Python alone."""
 
 
-def pool_at(
-    port: int, folder: Path, workers: int = 2, max_state_age_s: float = 86400.0, loop: str = "auto"
-) -> WorkerPool:
+def pool_at(port: int, folder: Path, workers: int = 2, max_state_age_s: float = 86400.0) -> WorkerPool:
     return WorkerPool(
         [("127.0.0.1", port)],
         workers,
         folder,
         CollectorRegistry(),
         max_state_age_s=max_state_age_s,
-        options=ServerOptions(compiled_loop=loop),
     )
 
 
@@ -61,9 +54,9 @@ def port() -> int:
     return free_port()
 
 
-@pytest.fixture(params=LOOPS)
-async def pool(request: pytest.FixtureRequest, port: int, tmp_path: Path) -> AsyncIterator[WorkerPool]:
-    async with pool_at(port, tmp_path, loop=request.param) as started:
+@pytest.fixture
+async def pool(port: int, tmp_path: Path) -> AsyncIterator[WorkerPool]:
+    async with pool_at(port, tmp_path) as started:
         await started.publish(table())
         yield started
 
@@ -109,13 +102,10 @@ async def test_a_swap_reaches_every_worker_at_once(pool: WorkerPool, port: int) 
         assert addresses(await ask(port))[0] in ("203.0.113.1", "203.0.113.2")
 
 
-@pytest.mark.parametrize("loop", LOOPS)
-async def test_responses_come_from_the_queried_address_rfc2181_4_1(
-    port: int, tmp_path: Path, loop: str
-) -> None:
+async def test_responses_come_from_the_queried_address_rfc2181_4_1(port: int, tmp_path: Path) -> None:
     """The workers listen on the wildcard addresses."""
-    listen, options = [("0.0.0.0", port), ("::", port)], ServerOptions(compiled_loop=loop)
-    async with WorkerPool(listen, 1, tmp_path, CollectorRegistry(), options=options) as pool:
+    listen = [("0.0.0.0", port), ("::", port)]
+    async with WorkerPool(listen, 1, tmp_path, CollectorRegistry()) as pool:
         await pool.publish(table())
         for address in ("127.0.0.1", "127.0.0.7", "127.8.9.10", "::1"):
             for _ in range(3):
@@ -215,10 +205,9 @@ async def test_table_swaps_under_load_drop_no_queries(pool: WorkerPool, port: in
     assert wrong == 0
 
 
-@pytest.mark.parametrize("loop", LOOPS)
-async def test_queries_are_counted_once_across_repeated_polls(port: int, tmp_path: Path, loop: str) -> None:
-    registry, options = CollectorRegistry(), ServerOptions(compiled_loop=loop)
-    async with WorkerPool([("127.0.0.1", port)], 2, tmp_path, registry, options=options) as pool:
+async def test_queries_are_counted_once_across_repeated_polls(port: int, tmp_path: Path) -> None:
+    registry = CollectorRegistry()
+    async with WorkerPool([("127.0.0.1", port)], 2, tmp_path, registry) as pool:
         await pool.publish(table())
         for _ in range(30):
             await ask(port)
@@ -232,9 +221,6 @@ async def test_queries_are_counted_once_across_repeated_polls(port: int, tmp_pat
             "reason": "weighted",
         }
         assert registry.get_sample_value("gtm_dns_queries_total", labels) == 30
-        compiled = {slot.status.loop == COMPILED for slot in pool._slots if slot.status}
-        assert compiled == {loop == "auto" and DNS_LOOP.path().exists()}
-        assert registry.get_sample_value("gtm_dns_compiled_loop") == 2 * compiled.pop()
 
 
 async def test_workers_keep_serving_without_a_supervisor_and_are_adopted(port: int, tmp_path: Path) -> None:
@@ -414,15 +400,12 @@ async def test_the_query_tool_reports_scope_and_authority_and_falls_back_to_tcp(
     assert (await query(server, "no.example.com", "A")).authority[0].type == "SOA"
 
 
-@pytest.mark.parametrize("loop", LOOPS)
 @pytest.mark.parametrize("us", [10, 25, 40, 67])
-async def test_a_workers_shares_are_exact_from_the_first_cycle(
-    port: int, tmp_path: Path, us: int, loop: str
-) -> None:
+async def test_a_workers_shares_are_exact_from_the_first_cycle(port: int, tmp_path: Path, us: int) -> None:
     """Over real sockets, each query advances the rotation by exactly one step."""
     weights = {"eu": 100 - us, "us": us}
     decided = plan(web=service(route("east", **weights), route("west", **weights)))
-    async with pool_at(port, tmp_path, workers=1, loop=loop) as pool:
+    async with pool_at(port, tmp_path, workers=1) as pool:
         await pool.publish(table(decided))
         firsts = [addresses(await ask(port))[0] for _ in range(200)]
     assert sum(first == "203.0.113.11" for first in firsts) == 2 * us
