@@ -4,8 +4,9 @@
 Scalars follow YAML 1.2's core schema (https://yaml.org/spec/1.2.2/#103-core-schema): `no`, `on`, `12:30` and
 dates stay strings. Duplicate keys, unknown tags and alias bombs are rejected.
 
-Merge keys (`<<`) work as in kubectl: a mapping's entries apply in order, so a merge replaces the keys above
-it, and the keys below replace the merged ones. Within one list of merged mappings, the first one wins.
+The keys below a merge key (`<<`) replace the merged ones. Within one list of merged mappings, the first one
+wins. A key above it must not differ from a merged one: kubectl would take the merged value, while Kustomize
+and PyYAML keep the written one.
 """
 
 import json
@@ -210,7 +211,14 @@ def _syntax_error(error: yaml.YAMLError, line_offset: int) -> TextParseError:
 
 
 def _duplicate_key_error(key: str, line: int | None) -> _ParseError:
-    return _ParseError(f"key {key!r} appears twice in one mapping", "keep one of the two", line)
+    starts_resource = key in ("apiVersion", "kind")
+    fix = "put a line with `---` between two resources" if starts_resource else "keep one of the two"
+    return _ParseError(f"key {key!r} appears twice in one mapping", fix, line)
+
+
+def _ambiguous_merge_error(key: str, line: int) -> _ParseError:
+    reason = f"key {key!r} is above <<, which merges another value for it"
+    return _ParseError(reason, "write `<<` first, so that the keys below replace the merged ones", line)
 
 
 def _too_deep_error(line: int | None) -> _ParseError:
@@ -333,9 +341,14 @@ class _YamlBuilder:
         while not isinstance(child := next(self._events), yaml.MappingEndEvent):
             key = self._key(child)
             if key == "<<" and _is_merge_key(child):
+                entries: dict[str, Raw] = {}
                 for merged, source in reversed(self._merged_mappings(path, depth + 1)):
-                    mapping.update(merged)
+                    entries.update(merged)
                     source_by_merged_key.update(dict.fromkeys(merged, source))
+                for name, value in entries.items():
+                    if name in own_keys and mapping[name] != value:
+                        raise _ambiguous_merge_error(name, self._line(child))
+                mapping.update(entries)
                 continue
             if key in own_keys:
                 raise _duplicate_key_error(key, self._line(child))

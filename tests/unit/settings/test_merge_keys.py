@@ -14,10 +14,10 @@ GUIDE = Path(__file__).parents[3] / "docs/guides/many-names.md"
 ANCHORS = "d: [&a {x: 1, p: 1}, &b {x: 2, q: 2}, &list [*a, *b], &text str, &nested {<<: *a, x: 9}]\n"
 KUBECTL_RESULTS = [  # from `kubectl label --local -o json` of release 1.32
     ("{<<: *a, x: 5}", {"p": 1, "x": 5}),
-    ("{x: 5, <<: *a}", {"p": 1, "x": 1}),
+    ("{x: 1, <<: *a}", {"p": 1, "x": 1}),
     ("{<<: [*a, *b]}", {"p": 1, "q": 2, "x": 1}),
     ("{<<: *a, <<: *b}", {"p": 1, "q": 2, "x": 2}),
-    ("{x: 5, <<: [*a, *b], q: 7}", {"p": 1, "q": 7, "x": 1}),
+    ("{x: 1, <<: [*a, *b], q: 7}", {"p": 1, "q": 7, "x": 1}),
     ("{<<: *nested}", {"p": 1, "x": 9}),
     ("{<<: *a, x: null}", {"p": 1, "x": None}),
     ("{<<: []}", {}),
@@ -47,6 +47,19 @@ def test_both_readers_merge_as_kubectl_does(written, expected):
 def test_only_mappings_can_be_merged(value):
     _, (error,) = parse_yaml_or_json(f"{ANCHORS}spec:\n  <<: {value}\n")
     assert (error.reason, error.line) == ("the value of the merge key << is not a mapping", 3)
+
+
+@pytest.mark.parametrize("merged", ["*a", "[*a, *b]", "*nested", "{x: [5]}"])
+def test_a_merge_that_would_replace_a_written_value_is_rejected(merged):
+    _, (error,) = parse_yaml_or_json(f"{ANCHORS}spec:\n  x: 5\n  <<: {merged}\n")
+    assert (error.reason, error.line) == ("key 'x' is above <<, which merges another value for it", 4)
+    assert error.fix_hint.startswith("write `<<` first")
+
+
+@pytest.mark.parametrize("first_key", ["apiVersion", "kind"])
+def test_two_resources_without_a_separator_get_that_advice(first_key):
+    _, (error,) = parse_yaml_or_json(f"{first_key}: a\nspec: {{}}\n" * 2)
+    assert (error.fix_hint, error.line) == ("put a line with `---` between two resources", 3)
 
 
 def test_a_merge_hides_no_duplicate_key():
