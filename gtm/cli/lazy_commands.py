@@ -17,6 +17,11 @@ CommandTable = Mapping[str, tuple[str, str, str]]
 _TyperObject = Any
 """A command, context or formatter. Typer does not export their base types."""
 _MAX_COLUMNS = 100
+_ADVICE_BY_UNKNOWN_COMMAND = {
+    "failover": "To move traffic away from a site, run `gtm drain`. For a single-active service, run "
+    "`gtm switchover`.",
+}
+"""The nearest spelling would be the wrong command."""
 _MODULES_THAT_NEED_EPOLL = {
     "commands.dns.bench",
     "commands.dns.serve",
@@ -102,6 +107,12 @@ def group_of(
             return (
                 _LazyCommand(name, command_table[name][2], self.commands) if name in command_table else None
             )
+
+        def resolve_command(self, context: _TyperObject, args: list[str]) -> _TyperObject:
+            advice = _ADVICE_BY_UNKNOWN_COMMAND.get(args[0])
+            if advice and context.parent is None and not context.resilient_parsing:
+                context.fail(f"No such command {args[0]!r}. {advice}")
+            return super().resolve_command(context, args)
 
         def format_commands(self, _context: _TyperObject, formatter: _TyperObject) -> None:
             width = max(map(len, command_table))

@@ -128,23 +128,20 @@ def api_client(
     if not addresses and lab_context:
         addresses = list(lab_context.managers)
     directory = resolve_identity_dir(identity_dir)
-    errors = []
     if not addresses:
         state_dir = os.environ.get("GTM_STATE_DIR")
         if orphans := describe_orphaned_workers(Path(state_dir).resolve() if state_dir else None):
             raise ConfigError(orphans)
         if not state_dir and (fleet_client := _saved_fleet_client(identity_dir, token_file)):
             return fleet_client
-        errors.append(
-            "--api: no manager address is set, and no `gtm up` or lab is running as this user; start one, "
+        error = (
+            "--api: no `gtm up` or lab is running as this user, and no manager address is set; start one, "
             "pass HOST:PORT or set GTM_API. For a fleet on Kubernetes, run `gtm fleet use --context NAME`"
         )
+        raise ConfigError([error])
     if directory is None:
-        errors.append(
-            "--identity: no identity is set; pass an operator's identity directory or set GTM_IDENTITY"
-        )
-    if errors or directory is None:
-        raise ConfigError([*errors, *_saved_fleet_hints()])
+        error = "--identity: no identity is set; pass an operator's identity directory or set GTM_IDENTITY"
+        raise ConfigError([error, *_saved_fleet_hints()])
     return ApiClient(addresses, directory, token_file)
 
 

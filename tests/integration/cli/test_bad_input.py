@@ -131,10 +131,18 @@ async def test_files_that_cannot_be_read(gtm: Command, tmp_path: Path, verb: str
 
 
 async def test_nobody_is_named(gtm: Command) -> None:
-    told(
-        await gtm("status"), 2, "--api: no manager address is set", "GTM_API", "--identity: ", "GTM_IDENTITY"
-    )
+    nothing_runs = await gtm("status")
+    told(nothing_runs, 2, "no `gtm up` or lab is running", "GTM_API")
+    assert "identity" not in nothing_runs.err
+    told(await gtm("status", "--api", "127.0.0.1:1"), 2, "--identity: ", "GTM_IDENTITY")
     told(await gtm("dns", "query", "a.test"), 2, "--server: no server is set")
+
+
+async def test_failover_is_not_taken_for_a_misspelt_takeover(gtm: Command) -> None:
+    ran = await gtm("failover", "eu")
+    assert ran.code == 2
+    assert "`gtm drain`" in ran.err
+    assert "takeover" not in ran.err
 
 
 async def test_nobody_answers(gtm: Command, pki: LabPki) -> None:
