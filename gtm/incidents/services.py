@@ -135,6 +135,18 @@ def _serves_any_source(plan: RoutingPlan, service: ServicePlan) -> bool:
     )
 
 
+def _check_failures(world: World, name: str) -> str:
+    """Return why the witnesses' checks of a service fail, as the end of a summary."""
+    reasons = {
+        vote.reason
+        for votes in world.target_votes.get(ServiceKey.parse(name), {}).values()
+        for by_address in votes.targets.values()
+        for vote in by_address.values()
+        if vote.reason and not vote.healthy
+    }
+    return f"; its health checks fail ({abbreviate_names(sorted(reasons))})" if reasons else ""
+
+
 def down_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
     """Yield an incident for each service that has no cluster in rotation, or has lost most at once."""
     for name, service in plan.services.items():
@@ -182,7 +194,7 @@ def down_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             kind="service-down",
             severity=IncidentSeverity.CRITICAL,
             started_s=max(failures, default=None),
-            summary=summary,
+            summary=summary + _check_failures(world, name),
             services=(name,),
             clusters=tuple(affected),
             effect=effect,

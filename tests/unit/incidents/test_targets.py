@@ -6,7 +6,7 @@ import pytest
 from gtm.incidents.compute import compute_incidents
 from gtm.model.vote import TargetVotes
 from gtm.routing.compute import compute_plan
-from tests.support.targets import FRA1, FRA2, NYC, fleet, results, service, silenced, voted
+from tests.support.targets import FRA1, FRA2, NYC, TARGETS, fleet, results, service, silenced, voted
 
 
 def severities(world, kind):
@@ -32,3 +32,12 @@ def test_an_outvoted_witness_is_no_incident():
 def test_a_host_name_is_an_incident_once_its_lookup_fails(errors, expected):
     world = fleet(service(targets=[{"cluster": "fra", "address": "lb.test"}]))
     assert severities(voted(world, TargetVotes(errors=errors)), "target-unresolved") == expected
+
+
+def test_a_service_that_is_down_names_the_failure_of_its_checks():
+    checked = service({"order": ["fra", "nyc"]}, targets=TARGETS[:3])
+    world = voted(fleet(checked), results(FRA1, FRA2, NYC, reason="connect refused"))
+    (incident,) = (
+        each for each in compute_incidents(world, compute_plan(world)[0]) if each.kind == "service-down"
+    )
+    assert incident.summary.endswith("no cluster is in rotation; its health checks fail (connect refused)")
