@@ -14,6 +14,8 @@ import structlog
 
 from tests.simulation.chart import draw_chart
 from tests.simulation.generated_ingress import command as ingress
+from tests.simulation.generated_ingress import history_command as histories
+from tests.simulation.generated_ingress.history_judge import MEASURES
 from tests.simulation.generator import generate, generate_false_alarm, generate_recovery
 from tests.simulation.properties import PROPERTIES, violations
 from tests.simulation.run import simulate
@@ -124,6 +126,7 @@ def parse_options(arguments=None):
         help="generate only short bursts and shared failures, which should move no traffic",
     )
     parser.add_argument("--ingress", action="store_true", help="judge lost sites behind load balancers")
+    parser.add_argument("--histories", action="store_true", help="judge ingresses that change and fail")
     parser.add_argument("--gray", action="store_true", help="run only the seeds in which gtm may shift")
     parser.add_argument("--gtm-only", action="store_true", help="skip the other routers and the invariants")
     parser.add_argument("--save", type=Path, metavar="FILE", help="save results as JSON; skip seeds it has")
@@ -131,7 +134,9 @@ def parse_options(arguments=None):
     parser.add_argument("--minutes", type=float, default=math.inf, help="start no seed after this time")
     parser.add_argument("--chart", type=Path, metavar="FILE", help="draw failed requests by incident, as SVG")
     parser.add_argument("--shrink", action="store_true", help="simplify the seed and print it as a test")
-    parser.add_argument("--property", choices=PROPERTIES, help="the violation that shrinking must keep")
+    parser.add_argument(
+        "--property", choices=[*PROPERTIES, *MEASURES], help="the violation that shrinking must keep"
+    )
     parser.add_argument("--trace", action="store_true", help="print the seed's timeline")
     options = parser.parse_args(arguments)
     if options.seed is None and (options.shrink or options.trace):
@@ -139,6 +144,13 @@ def parse_options(arguments=None):
     scoring = options.gray, options.gtm_only, options.save, options.compare, options.chart, options.shrink
     if options.ingress and (any(scoring) or options.property or options.generate is not generate):
         parser.error("--ingress takes only --seeds, --minutes, --seed and --trace")
+    others = options.ingress, options.gray, options.gtm_only, options.compare, options.chart
+    if options.histories and (any(others) or options.generate is not generate):
+        parser.error(
+            "--histories takes only --seeds, --minutes, --save, --seed, --trace, --shrink and --property"
+        )
+    if options.property and (options.property in MEASURES) != options.histories:
+        parser.error(f"--property {options.property} belongs to another kind of run")
     if options.chart and options.gtm_only:
         parser.error("--chart needs all routers, so it cannot be used with --gtm-only")
     return options
@@ -149,6 +161,14 @@ def main():
     structlog.configure(wrapper_class=structlog.make_filtering_bound_logger(logging.ERROR))
     gc.freeze()  # Collections need not visit the imported modules.
     gc.set_threshold(50_000)
+    if options.histories and options.seed is None:
+        return int(histories.run_many(options.seeds, options.minutes, options.save))
+    if options.histories:
+        return int(
+            histories.run_one(
+                options.seed, trace=options.trace, shrink=options.shrink, measure=options.property
+            )
+        )
     if options.ingress and options.seed is None:
         return int(ingress.run_many(options.seeds, options.minutes))
     if options.ingress:

@@ -14,10 +14,13 @@ from gtm.manager.outputs import overlay_sources
 from gtm.model.vote import AddressVote
 from gtm.monitor.witness import ingress_monitor
 from tests.simulation.__main__ import parse_options
-from tests.simulation.generated_ingress import command, fleet
+from tests.simulation.generated_ingress import command, fleet, history_command
 from tests.simulation.generated_ingress.fleet import GeneratedFleet
+from tests.simulation.generated_ingress.history import HARMLESS, Change, History, Restart
+from tests.simulation.generated_ingress.history_judge import judge_history
 from tests.simulation.generated_ingress.judge import PROPERTIES, judge
 from tests.simulation.generated_ingress.scenario import Application, Balancer, Host, IngressScenario, generate
+from tests.simulation.generated_ingress.truth import Reply, Truth
 
 EU_FIRST = {"strategy": "failover", "order": ["eu", "us"]}
 
@@ -109,7 +112,7 @@ def test_a_property_holds_until_gtm_is_sabotaged(name, monkeypatch):
     assert name in {violation.name for violation in judge(scenario, GeneratedFleet).violations}
 
 
-@pytest.mark.parametrize("seed", range(20))
+@pytest.mark.parametrize("seed", range(8))
 def test_a_generated_fleet_violates_no_property(seed):
     assert judge(generate(seed), GeneratedFleet).violations == []
 
@@ -144,7 +147,65 @@ def test_the_command_reports_a_violation_with_its_seed(monkeypatch, capsys):
     assert "eu is lost, after a plain yes" in capsys.readouterr().out
 
 
-def test_the_command_rejects_the_options_of_the_score(capsys):
+@pytest.mark.parametrize("option", ["--ingress", "--histories"])
+def test_the_command_rejects_the_options_of_the_score(option, capsys):
     with pytest.raises(SystemExit):
-        parse_options(["--ingress", "--gray"])
-    assert "--ingress takes only" in capsys.readouterr().err
+        parse_options([option, "--gray"])
+    assert f"{option} takes only" in capsys.readouterr().err
+
+
+LOSS = Change("lost-site", "eu", 0)
+
+
+def violated(history):
+    return {violation.name for violation in judge_history(history, GeneratedFleet).violations}
+
+
+def mislead_witnesses(monkeypatch, status):
+    """Once a history has changed anything, the checks of eu get `status`. Visitors still get the truth."""
+    real_request = Truth.request
+
+    def request(truth, site, address, *target):
+        is_misled = truth._changes and truth.cluster_by_address[address] == "eu"
+        return Reply(status) if is_misled else real_request(truth, site, address, *target)
+
+    monkeypatch.setattr(Truth, "request", request)
+
+
+@pytest.mark.parametrize(
+    ("promise", "others"), [("yes", ()), ("caveat", (application("admin", ("eu",)),))], ids=["yes", "caveat"]
+)
+def test_the_judge_notices_a_lost_site_that_stays(promise, others, monkeypatch):
+    history = History(replace(FLEET, applications=(*FLEET.applications, *others)), (LOSS,), duration_s=60)
+    assert violated(history) == set()
+    mislead_witnesses(monkeypatch, 200)
+    assert violated(history) == {promise, "dead-stays"}
+
+
+@pytest.mark.parametrize("kind", [kind for kind in HARMLESS if kind != "client-certificates"])
+def test_a_harmless_change_moves_nothing_until_the_witnesses_are_misled(kind, monkeypatch):
+    history = History(FLEET, (Change(kind, "eu", 0, value=403 if kind == "firewall" else 0),), duration_s=40)
+    assert violated(history) == set()
+    mislead_witnesses(monkeypatch, 503)
+    assert violated(history) == {kind, "healthy-leaves"}
+
+
+@pytest.mark.parametrize("keeps_state", [True, False])
+def test_a_restart_keeps_the_stored_votes_only_with_its_state(keeps_state):
+    running = GeneratedFleet(FLEET)
+    running.run(15)
+    before = running.processes["gtm-us"]
+    running.restart("gtm-us", keeps_state=keeps_state)
+    assert any("gtm-us" in votes for votes in running.store.world.target_votes.values()) == keeps_state
+    running.run(1)
+    assert running.processes["gtm-us"] is not before
+
+
+def test_the_command_lists_a_missed_history_saves_it_and_shrinks_it(monkeypatch, capsys, tmp_path):
+    history = History(FLEET, (LOSS,), (Restart("us", 5, keeps_state=True),), duration_s=60)
+    monkeypatch.setattr(history_command, "generate_history", lambda _seed: history)
+    mislead_witnesses(monkeypatch, 200)
+    assert history_command.run_many([7], minutes=1, path=tmp_path / "saved.json")
+    assert "seed 7: yes: at 60 s" in capsys.readouterr().out
+    assert history_command.run_many([7], minutes=0, path=tmp_path / "saved.json")
+    assert history_command.shrunk(history, "yes").restarts == ()

@@ -21,7 +21,8 @@ class ClusterAgent:
         self._objects, self._observed = IngressCluster(), {}
         self._applications = [each for each in truth.scenario.applications if name in each.clusters]
         self._own_balancers = [each for each in truth.scenario.balancers if each.cluster == name]
-        self._statuses, self._stalled_s = None, 0
+        self._statuses = self._paths = self._truth_version = None
+        self._stalled_s = 0
         self._balancers = ExternalLoadBalancerTracker(lambda: None)
         self._reporter = ClusterReporter(
             name,
@@ -45,8 +46,7 @@ class ClusterAgent:
         stalled_s = self._stalled_s + 1 if self._name in self._truth.stalled_gateways else 0
         has_new_check_result = (stalled_s < _SELF_CHECK_S) != (self._stalled_s < _SELF_CHECK_S)
         self._stalled_s = stalled_s
-        statuses = {balancer: self._status(balancer) for balancer in self._own_balancers}
-        has_new_status, self._statuses = statuses != self._statuses, statuses
+        has_new_status = self._has_new_ingresses()
         if has_new_status:
             self._read_ingresses(now_s)
         if has_new_status or has_new_check_result or (now_s + self._phase_s) % RESOLVE_INTERVAL_S == 0:
@@ -56,6 +56,19 @@ class ClusterAgent:
                 self._reporter.publish_profile()
                 self._reporter.publish_services(self._observed)
 
+    def _has_new_ingresses(self):
+        truth = self._truth
+        if self._truth_version == truth.version:
+            return False
+        before, self._truth_version = (self._statuses, self._paths), truth.version
+        self._statuses = {balancer: self._status(balancer) for balancer in self._own_balancers}
+        self._paths = {
+            host.name: truth.paths(host.name, self._name)
+            for each in self._applications
+            for host in each.hosts
+        }
+        return before != (self._statuses, self._paths)
+
     def _status(self, balancer):
         truth = self._truth
         return truth.host_name(balancer) if balancer.has_host_name else ",".join(truth.addresses[balancer])
@@ -64,7 +77,7 @@ class ClusterAgent:
         for application in self._applications:
             balancer = self._truth.scenario.balancer_of(application, self._name)
             rules = {
-                host.name: [f"{backend} {prefix}" for prefix, backend in host.paths]
+                host.name: [f"{backend} {prefix}" for prefix, backend in self._paths[host.name]]
                 for host in application.hosts
             }
             self._objects.ingress(

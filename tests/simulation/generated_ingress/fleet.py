@@ -26,7 +26,7 @@ class GeneratedFleet(ControlPlane):
         sites = tuple(Site(name, name) for name in scenario.clusters)
         planners = tuple((f"gtm-{site}", site, site) for site in _witness_sites(scenario))
         super().__init__(Scenario(seed=scenario.seed, sites=sites, planners=planners), _resources(scenario))
-        self._is_tracing, self._traced = trace, {}
+        self._is_tracing, self._traced, self._previous_runs = trace, {}, {}
 
     def run(self, seconds):
         truth = self.truth
@@ -35,10 +35,20 @@ class GeneratedFleet(ControlPlane):
         )
         conditions = Conditions({}, stopped=frozenset(stopped), etcd_up=truth.has_etcd_quorum)
         for _ in range(seconds):
+            truth.now_s = self.now_s
             with virtual_time(lambda: self.now_s):
                 self.step(conditions)
             if self._is_tracing:
                 self._trace()
+
+    def restart(self, name, *, keeps_state):
+        if not (previous := self.processes.get(name)):
+            return
+        self.note(f"{name} restarts" + ("" if keeps_state else " without its state"))
+        if not keeps_state and self.truth.has_etcd_quorum:
+            self.store.commit(dict.fromkeys(previous.stored_keys()))
+        self._previous_runs[name] = previous if keeps_state else None
+        del self.processes[name]
 
     def answers(self):
         """Return each address's share of the responses, by the DNS node's site, the host and IP version."""
@@ -88,7 +98,7 @@ class GeneratedFleet(ControlPlane):
     def _start(self, name, _kind):
         site = self._sites[name]
         kind = Agent if name == site else TieBreaker if site == TIE_BREAKER else DnsNode
-        self.processes[name] = kind(name, site, self, self._rng)
+        self.processes[name] = kind(name, site, self, self._rng, self._previous_runs.pop(name, None))
 
 
 def _etcd_member_names(sites):

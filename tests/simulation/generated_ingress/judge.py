@@ -177,7 +177,7 @@ def _move_survivor(fleet, judgment):
         for key in sorted(affected):
             had, has = (set(_shares(truth, each[key])) for each in (before, answers))
             if old.intersection(answers[key]) or site not in has or not has <= had:
-                yield f"{_describe(key, answers[key])}, after {before[key]}"
+                yield f"{describe(key, answers[key])}, after {before[key]}"
 
     judgment.watch("survivor", fleet, 10, find_faults)
 
@@ -216,7 +216,7 @@ def _balancers(truth, cluster):
 def _answers_with(truth, answers, cluster):
     for key, answer in answers.items():
         if cluster in _shares(truth, answer):
-            yield f"{_describe(key, answer)}, which includes {cluster}"
+            yield f"{describe(key, answer)}, which includes {cluster}"
 
 
 def _wrong_clusters(truth, answers):
@@ -225,13 +225,13 @@ def _wrong_clusters(truth, answers):
     for key, answer in answers.items():
         _, host, version = key
         if (version == 4 and not answer) or not set(_shares(truth, answer)) <= set(clusters[host]):
-            yield _describe(key, answer)
+            yield describe(key, answer)
 
 
 def _changes(before, answers):
     for key, answer in answers.items():
         if answer != before[key]:
-            yield f"{_describe(key, answer)}, after {before[key]}"
+            yield f"{describe(key, answer)}, after {before[key]}"
 
 
 def _cluster_shares(truth, answers):
@@ -246,6 +246,6 @@ def _shares(truth, answer):
     return shares
 
 
-def _describe(key, answer):
+def describe(key, answer):
     site, host, version = key
     return f"the DNS node in {site} answers {host} over IPv{version} with {answer or 'no address'}"

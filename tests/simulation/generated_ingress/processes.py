@@ -4,9 +4,10 @@
 import asyncio
 import time
 from contextlib import contextmanager
-from functools import cache
+from functools import cache, partial
 from operator import is_
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from types import SimpleNamespace, coroutine
 
 import msgspec
@@ -16,9 +17,7 @@ from gtm.manager.outputs import local_answers, overlay_sources
 from gtm.manager.outputs.local_answers import LocalCheckTracker, narrow_plan
 from gtm.model.persistent_map import Map
 from gtm.model.vote import WitnessHeartbeat
-from gtm.monitor.checks.checker import HttpResult
 from gtm.monitor.checks.resolver import RESOLVE_EVERY_S, HostResolution
-from gtm.monitor.witness.ingress_requests import TIMEOUT_S, outcome_of
 from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.site_reports import REPORT_INTERVAL_S, SentReport, is_site_record
 from gtm.monitor.witness.targets import LoadBalancerPort, PeerWitnessTarget
@@ -27,11 +26,10 @@ from gtm.runtime.waiting import until_tick_s
 from gtm.store import codec, keys
 from tests.simulation import resources
 from tests.simulation.generated_ingress.cluster import ClusterAgent
+from tests.simulation.generated_ingress.replies import IngressChecks
 from tests.simulation.processes import EPOCH_S, TIMING
 from tests.simulation.store import Publisher
 
-_NO_STATE_DIR = Path(__file__).with_name("no-state")
-"""It does not exist, and the task that would save results there does not run."""
 _SETTLED_ROUNDS = max(TIMING.healthy_threshold, TIMING.unhealthy_threshold) + 1
 """After this many rounds with the same outcomes, another such round changes nothing."""
 _PASSED = WitnessProbeResult(True)
@@ -48,7 +46,8 @@ class _Witness:
 
     roles = ()
 
-    def __init__(self, name, site, fleet, rng):
+    def __init__(self, name, site, fleet, rng, previous):
+        """`previous` is the run before a restart that keeps the state."""
         self.name, self.site, self.publisher = name, site, Publisher()
         self._fleet, self._truth, self._rng = fleet, fleet.truth, rng
         self._started_s, self._phase_s = fleet.now_s, rng.randrange(20)
@@ -58,11 +57,16 @@ class _Witness:
         for cluster, vantage in fleet.store.world.vantages.get(name, {}).items():
             self._loop._restore_votes({keys.vantage(name, cluster): codec.encode(vantage)})
         self._last_round, self._equal_rounds = None, 0
-        self._is_connected, self._checked_world, self._open_requests = True, None, []
-        self._votes, self._records, self._ports = [], {}, {}
+        self._is_connected, self._checked_world = True, None
+        self._ingress_checks = IngressChecks(self._loop.checker, partial(fleet.truth.request, site))
+        self._votes, self._records, self._ports = [], previous._records if previous else {}, {}
 
     def _world(self):
         return self._fleet.store.world
+
+    def stored_keys(self):
+        vantages = self._fleet.store.world.vantages.get(self.name, ())
+        return [*self._records, *(keys.vantage(self.name, cluster) for cluster in vantages)]
 
     def step(self, now_s, conditions):
         is_first, self._is_connected = now_s == self._started_s, conditions.etcd_up
@@ -114,24 +118,12 @@ class _Witness:
         self.publisher.put(keys.heartbeat(self.name), heartbeat)
 
     def _check_hosts(self, now_s):
-        """An immediate response can start more requests within the same second."""
         checker, world = self._loop.checker, self._loop.world_to_check()
         checker.set_store_reachable(is_reachable=self._is_connected)
         if world is not self._checked_world and checker._inputs_changed(world):
             checker._update(world, None)
-        self._checked_world, monitor = world, checker._ingress_monitor
-        while True:
-            finished = [each for each in self._open_requests if each[0] <= now_s]
-            self._open_requests = [each for each in self._open_requests if each[0] > now_s]
-            for _, request, outcome in finished:
-                monitor.record(request, outcome, now_s)
-            checker._evaluate_ingresses()
-            if not (requests := monitor.due(now_s)):
-                return
-            for each in requests:
-                reply = self._truth.request(self.site, each.address, each.port, each.host_header, each.path)
-                outcome = _outcome_of_reply(reply)
-                self._open_requests.append((now_s + outcome.elapsed_s, each, outcome))
+        self._checked_world = world
+        self._ingress_checks.step(now_s)
 
     def _publish_votes(self):
         votes = self._loop.checker.votes()
@@ -144,23 +136,14 @@ class _Witness:
                 self.publisher.want(key, self._records.get(key))
 
 
-@cache
-def _outcome_of_reply(reply):
-    if reply.delay_s >= TIMEOUT_S:
-        return outcome_of(HttpResult(None, failure="timeout", is_timeout=True), TIMEOUT_S)
-    if reply.status is None:
-        return outcome_of(HttpResult(None, failure="no connection"), reply.delay_s)
-    return outcome_of(HttpResult(reply.status, frozenset([b"age"] if reply.has_age else [])), reply.delay_s)
-
-
 class TieBreaker(_Witness):
     roles = ("witness",)
 
 
 class Agent(_Witness):
-    def __init__(self, name, site, fleet, rng):
+    def __init__(self, name, site, fleet, rng, previous):
         self._view_inputs, self._view = (None,), None
-        super().__init__(name, site, fleet, rng)
+        super().__init__(name, site, fleet, rng, previous)
         self.cluster = ClusterAgent(name, fleet.truth, self.publisher, self._phase_s)
         self.publisher.put(keys.bundle(name), resources.trust_bundle())
 
@@ -212,16 +195,21 @@ class DnsNode(_Witness):
 
     roles = ("manager", "dns")
 
-    def __init__(self, name, site, fleet, rng):
-        super().__init__(name, site, fleet, rng)
-        self._tracker = LocalCheckTracker(
-            name,
-            self._loop,
-            TIMING,
-            CollectorRegistry(),
-            is_etcd_connected=lambda: self._is_connected,
-            state_dir=_NO_STATE_DIR,
-        )
+    def __init__(self, name, site, fleet, rng, previous):
+        super().__init__(name, site, fleet, rng, previous)
+        with TemporaryDirectory() as state_dir:
+            if previous:
+                local_answers._save_check_results(
+                    Path(state_dir, previous._tracker._path.name), previous._tracker.results
+                )
+            self._tracker = LocalCheckTracker(
+                name,
+                self._loop,
+                TIMING,
+                CollectorRegistry(),
+                is_etcd_connected=lambda: self._is_connected,
+                state_dir=Path(state_dir),
+            )
         self._tracker._gateway_probes._prober.probe = self._probe
         self._probe_rounds = self._tracker._probe_gateways()
         self._probe_rounds.send(None)

@@ -52,8 +52,8 @@ class Balancer:
     | `http-only`  | no                    | serves    | closed   |
 
     Without its cluster, it does what `failure` says: respond with that status after `failure_delay_s`,
-    `reset` each request's connection, or `refuse` or `drop` all connections. For the `blocked_sites`, a
-    `firewall` does `drop` connections, or responds `403`.
+    `reset` each request's connection, or `refuse` or `drop` all connections. A 302 leads to a sorry page.
+    For the `blocked_sites`, a `firewall` does `drop` connections, or responds `403`.
     """
 
     cluster: str
@@ -65,6 +65,7 @@ class Balancer:
     failure_delay_s: int = 0
     firewall: str = ""
     blocked_sites: tuple[str, ...] = ()
+    address_count: int = 1
 
 
 @dataclass(frozen=True, kw_only=True)
