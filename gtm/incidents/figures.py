@@ -6,10 +6,11 @@ its last demand still weights the planned shares. A LOST cluster neither sends n
 """
 
 from collections import defaultdict
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
+from gtm.model.geography.site_orders import client_orders
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import Liveness, Route, RoutingPlan, ServicePlan, SourceKind
 from gtm.model.signals import Signal
@@ -126,11 +127,25 @@ class FleetTrafficSplits:
         if resource is None or plan.active or not plan.hosts or len(routes) < 2:
             return None
         routing = resource.spec.routing
-        if routing.strategy == "nearest":
-            return [route for route in routes if self._distances.ranking(route)[:1] == [cluster]]
-        if routing.strategy in ("zone", "istioLocality") and not routing.distribute:
-            return [route for route in routes if cluster in self._distances.first_tier(route)]
-        return None
+        is_tiered = routing.strategy in ("zone", "istioLocality") and not routing.distribute
+        if not (is_tiered or routing.strategy == "nearest" or routing.site_orders):
+            return None
+        client_map = self._world.client_map()
+        orders = client_orders(routing, client_map.spec) if routing.site_orders and client_map else {}
+
+        def first_choices(route: Route) -> Sequence[str]:
+            allowed = self._distances.allowed(route)
+            if order := orders.get(route.source.name):
+                return [site for site in order.sites if site in allowed][:1]
+            if is_tiered:
+                return self._distances.first_tier(route)
+            if routing.strategy == "nearest":
+                return self._distances.ranking(route)[:1]
+            if routing.strategy == "failover":
+                return [site for site in routing.order if site in allowed][:1]
+            return [site for site in allowed if routing.strategy != "weighted" or routing.weights.get(site)]
+
+        return [route for route in routes if cluster in first_choices(route)]
 
     def unweighted_shares(self, service: str) -> Mapping[str, float]:
         """Return the shares with all client localities counted equally. Only the plan changes them."""

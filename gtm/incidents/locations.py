@@ -4,8 +4,11 @@
 from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.geography.cloud_regions import coordinates_of_region
+from gtm.model.geography.site_orders import client_orders
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import Exclusion, Fallback, Route, RoutingPlan, ServicePlan, Source, Target
 from gtm.model.world import World
@@ -26,7 +29,7 @@ class _Tie(NamedTuple):
 
 def location_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
     """Yield one incident for all such services. Without a ClientMap, nobody asked to route by region."""
-    if world.client_map() is None:
+    if (client_map := world.client_map()) is None:
         return
     distances = Distances(world)
     ties_by_candidates: dict[object, list[_Tie]] = {}
@@ -35,8 +38,13 @@ def location_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
         routing, service = resource.spec.routing, plan.services.get(str(key))
         if service is None or not service.hosts or routing.strategy != "nearest" or routing.single_active:
             continue
+        if routing.site_orders:
+            orders = client_orders(routing, client_map.spec)
+            by_distance = (route for route in service.client_routes() if not orders.get(route.source.name))
+            service = replace(service, routes=tuple(by_distance))
         # Most services have the same clusters, so their routes are ranked only once.
-        candidates = str(key) if routing.policy else tuple(map(_candidates, service.client_routes()[:1]))
+        is_unique = routing.policy or routing.site_orders
+        candidates = str(key) if is_unique else tuple(map(_candidates, service.client_routes()[:1]))
         if candidates not in ties_by_candidates:
             ties_by_candidates[candidates] = list(_ties(distances, service))
         if ties_by_candidates[candidates]:

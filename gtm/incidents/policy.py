@@ -18,7 +18,8 @@ def policy_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
     for key, resource in world.global_services().items():
         name = str(key)
         service = plan.services.get(name)
-        if resource.spec.routing.policy is None or service is None:
+        routing = resource.spec.routing
+        if not (routing.policy or routing.site_orders) or service is None:
             continue
         blocked = [route for route in service.routes if _is_blocked(route)]
         if not blocked:
@@ -30,6 +31,8 @@ def policy_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             kind, subject, severity = "resource-warning", str(resource.key), IncidentSeverity.WARNING
             callers = abbreviate_names([_describe_callers(route) for route in blocked])
             summary = f"{name}: its routing policy leaves no cluster for {callers}"
+        fields = {"spec.routing.policy": routing.policy, "spec.routing.orderByLocality": routing.site_orders}
+        paths = " or ".join(path for path, is_set in fields.items() if is_set)
         yield Incident(
             id=f"{kind}/{subject}",
             kind=kind,
@@ -39,7 +42,7 @@ def policy_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             clusters=tuple(sorted({entry.cluster for route in blocked for entry in route.excluded})),
             effect="No cluster serves those requests.",
             reaction="gtm never sends traffic to a cluster that the policy excludes.",
-            next_step=f"Correct spec.routing.policy of {name}, or deploy the service in an allowed cluster. "
+            next_step=f"Correct {paths} of {name}, or deploy the service in an allowed cluster. "
             "`gtm analyze --live` finds unknown names.",
         )
 

@@ -11,10 +11,13 @@ from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.world import World
 from gtm.policy.analysis import rules
 from gtm.policy.analysis.placement import check_routing_policies, known_regions
+from gtm.policy.analysis.site_orders import invalid_site_orders, site_orders_not_served
 from gtm.policy.costs.callers import clusters_without_callers
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.document_set import build_document_set
 from gtm.settings.validation_errors import suggest_name
+
+_POLICY_PATHS = ("spec.routing.policy", "spec.routing.orderByLocality")
 
 
 def routing_findings(world: World) -> list[Finding]:
@@ -23,10 +26,12 @@ def routing_findings(world: World) -> list[Finding]:
     resources = build_document_set([world.documents[key] for key in keys])
     regions = known_regions(resources.clusters.values(), resources.client_maps)
     policies = check_routing_policies(resources.services, resources.all_clusters, regions)
+    orders = (*invalid_site_orders(resources), *site_orders_not_served(resources))
     return [
         # A host that was handed over goes where the administrator intends.
         *(finding for finding in rules.hosts_claimed_twice(resources) if finding.severity is Severity.ERROR),
         *(finding_on(Severity.WARNING, *finding) for finding in policies),
+        *(finding for finding in orders if finding.severity is Severity.ERROR),
         *(finding for finding in rules.traffic_rules_unfit(resources) if finding.dead_end),
     ]
 
@@ -49,7 +54,7 @@ def resource_incidents(
     by_resource: dict[str, list[Finding]] = {}
     for finding in findings:
         service = finding.document.removeprefix("GlobalService/")
-        if service in services_with_policy_incident and finding.path.startswith("spec.routing.policy"):
+        if service in services_with_policy_incident and finding.path.startswith(_POLICY_PATHS):
             continue
         by_resource.setdefault(finding.document, []).append(finding)
     for resource, (first, *rest) in by_resource.items():

@@ -303,6 +303,8 @@ def _out_of_rotation(
 def _is_standby(spec: GlobalServiceSpec, service: ServicePlan, cluster: str) -> bool:
     """Return whether the cluster would have no traffic even if it were healthy."""
     routing = spec.routing
+    if cluster in routing.listed_sites:
+        return False
     serving = {target.cluster for route in service.routes[:1] for target in route.targets}
     if routing.strategy == "weighted":
         return not routing.weights.get(cluster) and any(routing.weights.get(name) for name in serving)

@@ -8,10 +8,11 @@ from gtm.incidents.wording import abbreviate_names
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import Liveness, Route, RoutingPlan, ServicePlan, SourceKind
-from gtm.model.reason import Reason
+from gtm.model.reason import BY_ORDER, Reason
 from gtm.model.world import World
 from gtm.routing.eligibility import DELIBERATE_ABSENCES
 
+_NEVER_AVAILABLE = frozenset({Reason.FORBIDDEN, Reason.NOT_EXPORTED, Reason.NOT_ACTIVE, Reason.UNRESOLVED})
 _ALL_DOWN = {Reason.ALL_DOWN_FALLBACK: "its allDown fallback", Reason.ALL_DOWN_NO_DATA: "no addresses"}
 
 
@@ -85,6 +86,17 @@ def _policy_strands_some_callers(service: ServicePlan) -> bool:
         if route.outcome and route.outcome.reason is Reason.FAIL_OPEN
         for entry in route.excluded
     )
+
+
+def _sources_without_listed_site(service: ServicePlan) -> list[str]:
+    """Return the sources whose sites have all failed, and that `orderByLocality` keeps from the others."""
+    return [
+        str(route.source)
+        for route in _routes_with_traffic(service)
+        if not route.targets
+        and any(BY_ORDER in entry.because.values for entry in route.excluded)
+        and any(entry.because.reason not in _NEVER_AVAILABLE for entry in route.excluded)
+    ]
 
 
 def _failed_clusters_in_panic(service: ServicePlan) -> list[str]:
@@ -187,6 +199,10 @@ def down_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             summary = f"{name} is down: no cluster is in rotation, so DNS answers with {answer}"
         elif failures and service.clusters and not _serves_any_source(plan, service):
             summary = f"{name} is down: no cluster is in rotation"
+        elif stranded := _sources_without_listed_site(service):
+            summary = f"{name} is down for {abbreviate_names(stranded)}: none of their sites is in rotation"
+            reaction = "orderByLocality allows them no other site, so routing.allDown applies."
+            effect = "Their requests probably fail."
         else:
             continue
         yield Incident(

@@ -128,6 +128,8 @@ _UNCERTAIN = "{cluster} ranks first, but {not_compared_with} has no known locati
 FAILED_INGRESS = "failed_ingress"
 """The value that marks `no-healthy-endpoints` as the result of the default HTTP check. It lists addresses."""
 _INGRESS_FAILS = "the ingress of {cluster} fails its HTTP check at {failed_ingress}"
+BY_ORDER = "by_order"
+"""The value that marks `forbidden` as the result of `routing.orderByLocality`."""
 
 NO_HEALTHY_CLUSTER_REASONS = frozenset(
     {

@@ -23,7 +23,7 @@ from gtm.model.plan import (
     Source,
     SourceKind,
 )
-from gtm.model.reason import Reason
+from gtm.model.reason import BY_ORDER, Reason
 from gtm.model.syntax.humanize import humanize_duration
 from gtm.model.world import World
 from gtm.policy.analysis.lockouts import served_lockouts
@@ -35,7 +35,9 @@ from gtm.routing.explanation.distances import Distances
 from gtm.routing.explanation.history import describe_change_time, describe_ledger, describe_next_shares
 from gtm.routing.impairments import describe_traffic
 from gtm.routing.inputs.demand import demand_of
+from gtm.routing.inputs.fleet import fleet_inputs_of
 from gtm.routing.inputs.service import ServiceInputs, all_service_inputs
+from gtm.routing.shares.site_orders import orders_by_source
 from gtm.routing.simulation.cluster_load import service_loads
 from gtm.routing.simulation.failed_links import FailedLinks, explain_failed_links
 from gtm.routing.single_active.description import describe_active
@@ -84,7 +86,7 @@ class ExplanationLine(msgspec.Struct, frozen=True, kw_only=True):
     """One line of an explanation.
 
     `step`: cluster, report, target, local, hosts, override, fact, traffic, impairment, load, eligibility,
-    share, constraint, fallback, excluded, outcome, gateways, ejection, scope, ttl, next.
+    share, constraint, fallback, excluded, outcome, gateways, ejection, scope, order, ttl, next.
     `subject` is a cluster, a source or the service; `source` is set if the line applies to one source.
     `is_detail` is true for a line that adds nothing for a service with only targets. Tables omit it.
     """
@@ -150,11 +152,13 @@ def explain_service(
     lines += explain_calls(world, inputs.key)
     lines += _load_lines(inputs, plan, world) + _gateway_deviation_lines(inputs, world)
     scope_lines_by_source = _scope_lines(inputs, world)
+    order_lines_by_source = _order_lines(inputs, world)
     distances, links = Distances(world), failed_links(world)
     for route in service_plan.routes:
         if source is None or route.source == source:
             lines += (
                 scope_lines_by_source.get(route.source, [])
+                + order_lines_by_source.get(route.source, [])
                 + _route_lines(inputs, distances.explained_route(route))
                 + _gateway_lines(inputs, route)
                 + _failed_link_lines(links, route)
@@ -191,6 +195,19 @@ def _scope_lines(service: ServiceInputs, world: World) -> dict[Source, list[Expl
             source = Source(SourceKind.CLUSTER, name)
             text = f"callers in {name} cannot call this service: {reason}"
             lines[source] = [ExplanationLine(step="scope", subject=name, text=text, source=str(source))]
+    return lines
+
+
+def _order_lines(service: ServiceInputs, world: World) -> dict[Source, list[ExplanationLine]]:
+    """Name the sites of each source that `orderByLocality` applies to."""
+    if not service.spec.routing.site_orders:
+        return {}
+    lines = {}
+    for source, order in orders_by_source(service, fleet_inputs_of(world)).items():
+        text = (
+            f"{', then '.join(order.sites) or 'no site'} (orderByLocality of {', '.join(order.localities)})"
+        )
+        lines[source] = [ExplanationLine(step="order", subject=source.name, text=text, source=str(source))]
     return lines
 
 
@@ -345,10 +362,12 @@ def _constraints(route: Route) -> list[tuple[str, str]]:
     binding = sorted(
         (CONSTRAINT_REASONS.index(because.reason), cluster, str(because))
         for cluster, because in reasons
-        if because.reason in CONSTRAINT_REASONS
+        if because.reason in CONSTRAINT_REASONS and BY_ORDER not in because.values
     )
     if not binding and any(because.reason is Reason.PASSIVE for _, because in reasons):
         return [(route.source.name, "singleActive: only the active cluster gets traffic")]
+    if not binding and any(BY_ORDER in because.values for _, because in reasons):
+        return [(route.source.name, "none: orderByLocality and the strategy decide")]
     if not binding:
         return [(route.source.name, "none: the strategy alone decides")]
     return [(cluster, text) for _, cluster, text in binding]

@@ -13,9 +13,10 @@ from msgspec.structs import replace
 
 from gtm.health.rotation_status import AccessPath
 from gtm.model.document import AllDownFallback
+from gtm.model.geography.site_orders import SiteOrder
 from gtm.model.ids import ClusterName
 from gtm.model.ledger import BudgetedShares
-from gtm.model.plan import Fallback, Route, ServicePlan
+from gtm.model.plan import Fallback, Route, ServicePlan, Source
 from gtm.model.reason import Because, Reason
 from gtm.model.rollout import RolloutRecord
 from gtm.policy.costs.callers import is_client_only
@@ -43,6 +44,7 @@ from gtm.routing.shares.fast_failover import remove_failed_clusters
 from gtm.routing.shares.panic import is_in_panic
 from gtm.routing.shares.ranking import CandidateRankingBySource, costs_of, demand_rows, rank_candidates
 from gtm.routing.shares.rollout import move_between_clusters, split_subsets
+from gtm.routing.shares.site_orders import apply_order, orders_by_source, without_reserved_sites
 from gtm.routing.shares.strategies import (
     SOURCE_DEPENDENT,
     STRATEGIES,
@@ -370,6 +372,8 @@ def _route_each_source(
                 continue
         # `solved` keeps the candidates alive, so their ids stay unique. Locality tiers differ by source.
         is_unique = traffic_source.is_unlocated or service.spec.routing.strategy in SOURCE_DEPENDENT
+        if context.order_by_source:
+            is_unique = is_unique or traffic_source.source in context.order_by_source
         cache_key = (row,) if is_unique else tuple(map(id, source_candidates))
         if cache_key not in solved:
             solved[cache_key] = (
@@ -395,13 +399,16 @@ class _ServicePlanningContext:
     total_demand_rps: float
     endpoints_needed: float | None
     has_no_special_cases: bool
-    """Whether there is no weight override, no cluster below half healthy and no residency policy."""
+    """Whether there is no weight override, no cluster below half healthy, no residency and no site order."""
     all_fully_in_rotation: bool
     """Whether, in addition, all candidates are fully in rotation."""
     can_use_nearest: bool
     """Whether `nearest_route` gives the right route."""
     slow_path_caller_clusters: Collection[str]
     """The callers that cannot use the fast path."""
+    order_by_source: Mapping[Source, SiteOrder]
+    reserved_sites: Collection[str]
+    """The sites that the sources without an order cannot use."""
 
 
 def _service_context(
@@ -412,11 +419,13 @@ def _service_context(
     rps_by_source = (
         offered_load(fleet.demand, str(service.key)) if endpoint_rps_by_cluster and fleet.demand else {}
     )
-    policy = service.spec.routing.policy
+    routing = service.spec.routing
+    policy, has_orders = routing.policy, bool(routing.order_by_locality)
     has_no_special_cases = (
         not weight_override_reasons
         and not service.ledger.declined
         and not (policy is not None and policy.residency)
+        and not has_orders
     )
     remote_candidates = [
         candidate for candidate in candidates.values() if candidate.access is not AccessPath.LOCAL
@@ -431,14 +440,15 @@ def _service_context(
         endpoints_needed=endpoints_needed(rps_by_source, endpoint_rps_by_cluster),
         has_no_special_cases=has_no_special_cases,
         all_fully_in_rotation=has_no_special_cases and all_fully_eligible(candidates.values()),
-        can_use_nearest=has_no_special_cases
-        and can_use_nearest_route(service.spec.routing, remote_candidates),
+        can_use_nearest=has_no_special_cases and can_use_nearest_route(routing, remote_candidates),
         slow_path_caller_clusters={
             name
             for name in service.cluster_names
             if not is_fully_in_or_out(candidates[name, AccessPath.LOCAL])
         }
         | fleet.unreachable_by_caller_cluster.keys(),
+        order_by_source=orders_by_source(service, fleet) if has_orders else {},
+        reserved_sites=routing.reserved_sites if has_orders else (),
     )
 
 
@@ -449,8 +459,14 @@ def _route_inputs(
     candidates: tuple[RoutingCandidate, ...],
     precomputed_fallbacks: tuple[Fallback, ...] | None,
 ) -> RouteInputs:
-    routing = routing_for(service.spec.routing, traffic_source)
-    is_spread = routing is not service.spec.routing
+    order = context.order_by_source.get(traffic_source.source) if context.order_by_source else None
+    if order is not None:
+        routing, candidates = apply_order(service.spec.routing, order, candidates)
+    else:
+        routing = routing_for(service.spec.routing, traffic_source)
+        if context.reserved_sites:
+            candidates = without_reserved_sites(candidates, context.reserved_sites)
+    is_spread = order is None and routing is not service.spec.routing
     tiers: Mapping[str, int] = {}
     if (assign_tiers := STRATEGIES[routing.strategy].assign_tiers) is not None:
         tiered = assign_tiers(
@@ -474,6 +490,7 @@ def _route_inputs(
         endpoint_rps_by_cluster=context.endpoint_rps_by_cluster,
         total_demand_rps=context.total_demand_rps,
         is_spread=is_spread,
+        has_own_order=order is not None,
     )
 
 

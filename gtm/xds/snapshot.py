@@ -412,6 +412,9 @@ def _gateway_use(catalog: Catalog, parts: ServiceParts, cluster: ClusterName) ->
     region = catalog.locality_by_cluster[cluster].region if cluster in catalog.locality_by_cluster else ""
     if catalog.forbids(key, cluster) or (policy is not None and not policy.residency_allows(region, region)):
         return SidecarGatewayRequirement.REQUIRED
+    routing = catalog.routing_settings.get(key)
+    if routing is not None and (routing.order_omits(region, cluster) or cluster in routing.reserved_sites):
+        return SidecarGatewayRequirement.REQUIRED
     if not parts.hosts.egress_route_config_fragment:
         return SidecarGatewayRequirement.NEVER
     if catalog.plugins.by_service.get(key) or parts.applied_patches:

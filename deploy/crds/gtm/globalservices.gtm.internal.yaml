@@ -373,6 +373,16 @@ spec:
                     items:
                       type: string
                       pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+                  orderByLocality:
+                    description: Maps a client locality or a region to its sites in priority order. The first one in rotation
+                      gets that traffic, and an unlisted site never does. Other localities follow `strategy`, but never get
+                      a site that is listed here and that `failover` omits from `order`, or `weighted` from `weights`.
+                    type: object
+                    additionalProperties:
+                      type: array
+                      items:
+                        type: string
+                        pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
                   maxFallbacks:
                     description: How many other clusters a gateway keeps as fallbacks. Each costs about 20 KiB in Envoy. The
                       default is 6.

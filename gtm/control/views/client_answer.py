@@ -22,10 +22,10 @@ from gtm.dns.responder.lookup import lookup
 from gtm.dns.table import compile_table
 from gtm.dns.zone import parse_zone
 from gtm.model.document import ClientMapSpec
+from gtm.model.geography.site_orders import DEFAULT_CLIENTS
 from gtm.model.ids import Sentence, ServiceKey, SourceName
 from gtm.model.plan import RoutingPlan, Source, SourceKind
 from gtm.model.world import World
-from gtm.policy.costs.distance import DEFAULT_CLIENTS
 
 _ADDRESS_TYPES = (RRType.A, RRType.AAAA)
 _PLANNED_ZONE, _PLANNED_HOST = "invalid", "planned.invalid"

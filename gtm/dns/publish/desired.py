@@ -188,6 +188,11 @@ def publication_table(
         findings += (
             f"staticRecords: there is no DnsZone of {spec.zone}, so no static records are published",
         )
+    for service in service_plans:
+        resource = inputs.services.get(service, DEFAULT_SERVICE_DNS).resource
+        if client_map is not None and resource is not None and resource.spec.routing.site_orders:
+            effect = f"all clients get the answers of {client_map.fallback_locality}"
+            findings += (f"{service}: the provider cannot follow routing.orderByLocality, so {effect}",)
     plan = msgspec.structs.replace(inputs.plan, services=service_plans)
     table = compile_table([zone], plan, client_map, services=inputs.services)
     for name, node in table.zones[origin].nodes.items():

@@ -15,6 +15,7 @@ def binding_errors(spec: ServiceFields) -> Iterator[str]:
         "names another cluster": {
             "targets": {target.cluster for target in spec.targets or ()} - {cluster},
             "routing.order": set(routing.order) - {cluster},
+            "routing.orderByLocality": routing.listed_sites - {cluster},
             "routing.weights": routing.weights.keys() - {cluster},
         },
         "is for a service that can move to another cluster": {

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The `routing` section of a GlobalService: strategy, failback and placement policy."""
 
+from collections.abc import Mapping
 from enum import StrEnum
 from typing import Annotated, Literal, Self
 
@@ -175,6 +176,10 @@ class Routing(Part):
     """For `weighted` only: the weight of each cluster. A cluster with no weight or 0 is only a fallback."""
     order: tuple[Label, ...] = ()
     """For `failover`: the clusters in priority order. For other strategies: the order of fallbacks."""
+    order_by_locality: dict[ValidRegionName, tuple[Label, ...]] | None = None
+    """Maps a client locality or a region to its sites in priority order. The first one in rotation gets that
+    traffic, and an unlisted site never does. Other localities follow `strategy`, but never get a site that
+    is listed here and that `failover` omits from `order`, or `weighted` from `weights`."""
     max_fallbacks: int | None = Field(default=None, ge=1, le=100)
     """How many other clusters a gateway keeps as fallbacks. Each costs about 20 KiB in Envoy. The default is
     6."""
@@ -216,6 +221,27 @@ class Routing(Part):
         """Leave out the dictionaries, because a zone with `defaultRouting` is a cache key."""
         return hash((self.strategy, self.order))
 
+    @property
+    def site_orders(self) -> Mapping[str, tuple[str, ...]]:
+        """The entries of `orderByLocality` that are in effect. `singleActive` outranks them all."""
+        return self.order_by_locality if self.order_by_locality and not self.single_active else {}
+
+    @property
+    def listed_sites(self) -> set[str]:
+        """The sites in any of `site_orders`."""
+        return {site for sites in self.site_orders.values() for site in sites}
+
+    @property
+    def reserved_sites(self) -> set[str]:
+        """The sites that the strategy's own list omits, and that serve only the localities that list them."""
+        if self.strategy == "failover":
+            return self.listed_sites.difference(self.order)
+        return self.listed_sites.difference(self.weights) if self.strategy == "weighted" else set()
+
+    def order_omits(self, region: str, cluster: str) -> bool:
+        """Return whether the callers in a region have an order that does not list a cluster."""
+        return cluster not in self.site_orders.get(region, (cluster,))
+
     @model_validator(mode="after")
     def _consistent(self) -> Self:
         errors = []
@@ -231,5 +257,10 @@ class Routing(Part):
             errors.append("distribute: only applies to strategy istioLocality")
         if len(set(self.order)) != len(self.order):
             errors.append("order: a cluster is listed twice")
+        for locality, sites in (self.order_by_locality or {}).items():
+            if not sites:
+                errors.append(f"orderByLocality[{locality}]: is empty; list a site, or remove the locality")
+            repeated = dict.fromkeys(site for site in sites if sites.count(site) > 1)
+            errors += [f"orderByLocality[{locality}]: {site} is listed twice" for site in repeated]
         raise_validation_errors(errors)
         return self

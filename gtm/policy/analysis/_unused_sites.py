@@ -58,7 +58,7 @@ def sites_without_clients(resources: DocumentSet) -> Iterator[Finding]:
 
 
 def _uses_only_the_nearest(service: GlobalService) -> bool:
-    """Capacity limits and multivalue answers also send clients to other sites."""
+    """Capacity limits, multivalue answers and site orders also send clients to other sites."""
     spec = service.spec
     is_nearest = spec.routing.strategy == "nearest" and len({each.cluster for each in spec.targets or ()}) > 1
-    return is_nearest and spec.capacity is None and not spec.dns.multivalue
+    return is_nearest and spec.capacity is None and not (spec.dns.multivalue or spec.routing.site_orders)

@@ -52,6 +52,7 @@ from gtm.policy.analysis.retries import default_concurrency, load_amplification
 from gtm.policy.analysis.rollouts import invalid_rollouts
 from gtm.policy.analysis.scoping import scoping
 from gtm.policy.analysis.single_active import single_active_services
+from gtm.policy.analysis.site_orders import invalid_site_orders, site_orders_not_served
 from gtm.policy.analysis.targets import targets_unwatched, trust_domains_missing
 from gtm.policy.analysis.telemetry import check_telemetry
 from gtm.policy.analysis.two_sites import manual_failover
@@ -487,6 +488,8 @@ RULES: tuple[Callable[[DocumentSet], Iterator[Finding]], ...] = (
     client_maps_many,
     routing_unfit,
     residency_gaps,
+    invalid_site_orders,
+    site_orders_not_served,
     region_tables,
     federations,
     zones_twice,

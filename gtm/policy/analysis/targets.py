@@ -5,7 +5,9 @@ import re
 from collections.abc import Collection, Iterator
 
 from gtm.health.target_checks import undetected_loss_reason
+from gtm.model.document import Routing
 from gtm.model.geography.cloud_regions import coordinates_of_region
+from gtm.model.geography.site_orders import client_orders
 from gtm.policy.analysis.placement import known_regions
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.document_set import DocumentSet
@@ -51,11 +53,17 @@ def targets_unwatched(resources: DocumentSet) -> Iterator[Finding]:
                 severity = Severity.INFO if is_intentional else Severity.WARNING
                 yield finding_on(severity, service, "spec.targets", message, hint)
         unlocated = [name for name in clusters if not _is_located(name, resources, ranked_names)]
-        if spec.routing.strategy == "nearest" and resources.client_maps and unlocated and len(clusters) > 1:
+        if unlocated and len(clusters) > 1 and _has_clients_by_distance(spec.routing, resources):
             message = f"`nearest` cannot locate {', '.join(unlocated)}"
             yield finding_on(
                 Severity.WARNING, service, "spec.targets", message, "add a Cluster resource with a locality"
             )
+
+
+def _has_clients_by_distance(routing: Routing, resources: DocumentSet) -> bool:
+    if routing.strategy != "nearest" or resources.client_map is None:
+        return False
+    return not routing.site_orders or None in client_orders(routing, resources.client_map.spec).values()
 
 
 def trust_domains_missing(resources: DocumentSet) -> Iterator[Finding]:

@@ -18,13 +18,12 @@ from gtm.health.fleet import ClusterView
 from gtm.model.document import ClientLocalityPart, ClientMapSpec, RegionPairPart, RegionTable
 from gtm.model.geography.areas import AREAS, UNLOCATED
 from gtm.model.geography.cloud_regions import coordinates_of_region
+from gtm.model.geography.site_orders import DEFAULT_CLIENTS
 from gtm.model.locality import Coordinates, Locality, great_circle_km
 from gtm.model.plan import Source, SourceKind
 from gtm.model.world import World
 from gtm.policy.costs.callers import clusters_without_callers
 
-DEFAULT_CLIENTS = "default"
-"""The only client locality when there is no ClientMap. Its location is unknown."""
 RINGS_MS = ((5.0, 10), (20.0, 20), (50.0, 40), (90.0, 75), (140.0, 120), (200.0, 170))
 """(upper bound of the round-trip time, cost) for clusters in other regions. Anything slower costs FAR."""
 SELF, SAME_ZONE, SAME_REGION, FAR = 0, 1, 5, 250

@@ -54,9 +54,13 @@ class Distances:
         origin = self.sources.get(route.source)
         if origin is None or origin.is_unlocated:
             return []
+        return sorted(self.allowed(route), key=lambda name: (self._cost(route.source, name), name))
+
+    def allowed(self, route: Route) -> set[str]:
+        """Return the clusters that could serve a route if all were healthy."""
         names = {*route.weights, *(entry.cluster for entry in route.fallbacks)}
         names.update(entry.cluster for entry in route.excluded if entry.because.reason not in _NEVER_CHOSEN)
-        return sorted(names & self.views.keys(), key=lambda name: (self._cost(route.source, name), name))
+        return names & self.views.keys()
 
     def first_tier(self, route: Route) -> list[str]:
         """Return the clusters of `ranking` that share the most of their locality with the route's source."""

@@ -17,12 +17,12 @@ from collections.abc import Mapping
 from types import MappingProxyType
 from typing import NamedTuple
 
+from gtm.model.geography.site_orders import DEFAULT_CLIENTS
 from gtm.model.ledger import ClusterLedger
 from gtm.model.persistent_map import Map
 from gtm.model.plan import SourceKind
 from gtm.model.report import MAX_REQUEST_RATE, LoadReport
 from gtm.model.world import World
-from gtm.policy.costs.distance import DEFAULT_CLIENTS
 
 MIN_REQUEST_RATE = 0.001
 """Rates below this count as 0. Agents do not report more digits."""

@@ -159,6 +159,7 @@ def involved_clusters(world: World, key: ServiceKey, resource: GlobalService) ->
         *world.services.get(key, ()),
         *routing.weights,
         *routing.order,
+        *(routing.listed_sites if routing.order_by_locality else ()),
         *(target.cluster for target in targets),
     }
 

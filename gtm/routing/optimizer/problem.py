@@ -100,7 +100,7 @@ def build_flow_problem(
     if total_demand_rps <= 0 or not cluster_limits:
         return None
     solver_units_per_rps = UNITS / total_demand_rps
-    equalize_utilization = STRATEGIES[service.spec.routing.strategy].fill is ClusterFillMode.EVEN
+    equalize_utilization = _fill_mode(service) is ClusterFillMode.EVEN
     limit_factor = limit_scale_factor(
         total_demand_rps, list(cluster_limits.values()), equalize_utilization=equalize_utilization
     )
@@ -120,6 +120,15 @@ def build_flow_problem(
             service, sources, service_costs, cluster_limits, solver_units_per_rps, limit_factor
         ),
     )
+
+
+def _fill_mode(service: ServiceInputs) -> ClusterFillMode:
+    """`EVEN` shrinks the limits, which would push a locality off its first site while that has room."""
+    routing = service.spec.routing
+    fill = STRATEGIES[routing.strategy].fill
+    if fill is ClusterFillMode.EVEN and routing.order_by_locality:
+        return ClusterFillMode.EVEN_WITHIN_TIER
+    return fill
 
 
 def build_uniform_flow_problem(
@@ -214,9 +223,10 @@ def _pool_equal_sources(
     The solver may send each of them to a different cluster. But a gateway also applies its route to public
     requests, so the clusters get their planned loads only if such sources have the same split.
     """
-    if not sources:
+    first = next((source for source in sources if not source.route_inputs.has_own_order), None)
+    if first is None:
         return flows
-    rules = STRATEGIES[sources[0].route_inputs.routing.strategy]
+    rules = STRATEGIES[first.route_inputs.routing.strategy]
     # A gateway's ceiling exempts its own callers, so their flows differ on purpose.
     pools_public = not clusters_at_ceiling and any(
         source.route_inputs.source.kind is SourceKind.CLIENTS and source.demand_rps for source in sources
@@ -227,6 +237,8 @@ def _pool_equal_sources(
         return flows
     groups: dict[Hashable, list[int]] = {}
     for row, source in enumerate(sources):
+        if source.route_inputs.has_own_order:
+            continue
         caps = frozenset(
             (member.cluster, cap_percent(source, member)) for member in source.eligible_candidates
         )
@@ -411,7 +423,7 @@ def _solver_input(
         if service.ledger.settled is not msgspec.UNSET
         else None
     )
-    equalize_utilization = STRATEGIES[service.spec.routing.strategy].fill is ClusterFillMode.EVEN_WITHIN_TIER
+    equalize_utilization = _fill_mode(service) is ClusterFillMode.EVEN_WITHIN_TIER
     step_capacities, step_costs = cost_steps(
         list(cluster_limits.values()),
         solver_units_per_rps,

@@ -52,6 +52,8 @@ class RouteInputs(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """The demand of all sources of the service."""
     is_spread: bool = False
     """Whether `routing` has `spray` for this source only."""
+    has_own_order: bool = False
+    """Whether `routing` has `failover` for this source only, by `orderByLocality`."""
 
 
 def is_fully_in_or_out(candidate: RoutingCandidate) -> bool:

@@ -9,6 +9,7 @@ from gtm.health.target_checks import undetected_loss_reason
 from gtm.health.target_quorum import INGRESS_KEY_SUFFIX, QUORUM_SITES
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import ServicePlan
+from gtm.model.reason import BY_ORDER
 from gtm.model.report import Exposure, Gateway
 from gtm.model.syntax.humanize import join_names
 from gtm.model.syntax.ip_prefix import is_address
@@ -36,6 +37,9 @@ def immovable(plan: ServicePlan, cluster: ClusterName, lost: Collection[ClusterN
     for route in routes:
         usable = {*route.weights, *(fallback.cluster for fallback in route.fallbacks)}
         if usable.issubset(lost):
+            if any(BY_ORDER in entry.because.values for entry in route.excluded):
+                reason = f"orderByLocality leaves {route.source} no other site in rotation"
+                return Diagnosis(Cause.NO_OTHER_CLUSTER, reason, "list another site for those clients")
             return Diagnosis(Cause.NO_OTHER_CLUSTER, "no other cluster can serve it", fix)
     return None
 

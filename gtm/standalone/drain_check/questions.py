@@ -101,7 +101,8 @@ def questions_for(
                 other_values=frozenset(others) if has_name else None,
                 depends_on_client=has_affinity or len(table.localities.names) > 1,
                 has_affinity=has_affinity,
-                is_failover=inputs.spec.routing.strategy == "failover",
+                is_failover=inputs.spec.routing.strategy == "failover"
+                and not inputs.spec.routing.site_orders,
             )
 
 

@@ -11,6 +11,7 @@ from functools import lru_cache
 from envoy.config.cluster.v3.cluster_pb2 import Cluster
 
 from gtm.model.document import Cluster as ClusterResource
+from gtm.model.document import PolicyPart
 from gtm.model.ids import ClusterName, DocumentKey
 from gtm.model.locality import Locality
 from gtm.xds.ir.service import Service
@@ -47,8 +48,9 @@ def _permitted_exporters(
 ) -> tuple[ClusterName, ...]:
     """Health is ignored, because a new timeout replaces the service's connections."""
     routing = catalog.routing_settings.get(parts.service.key)
-    if routing is None or (policy := routing.policy) is None:
+    if routing is None or not (routing.policy or routing.order_by_locality):
         return parts.trusted_exporters
+    policy = routing.policy or PolicyPart()
 
     def region(cluster: ClusterName) -> str:
         return catalog.locality_by_cluster.get(cluster, Locality()).region
@@ -56,7 +58,9 @@ def _permitted_exporters(
     return tuple(
         name
         for name in parts.trusted_exporters
-        if not policy.forbids(name, region(name)) and policy.residency_allows(region(caller), region(name))
+        if not policy.forbids(name, region(name))
+        and policy.residency_allows(region(caller), region(name))
+        and not routing.order_omits(region(caller), name)
     )
 
 

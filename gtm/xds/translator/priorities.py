@@ -154,6 +154,8 @@ def _may_serve_locally(routing: Routing, route: Route | None, cluster: ClusterNa
         policy.forbids(cluster, region) or not policy.residency_allows(region, region)
     ):
         return False
+    if routing.order_by_locality and routing.order_omits(region, cluster):
+        return False
     exclusions = route.excluded if route is not None else ()
     return not any(
         exclusion.cluster == cluster and exclusion.because.reason in _NEVER_SERVES for exclusion in exclusions
@@ -169,7 +171,7 @@ def _limit_fallbacks(
 ) -> Route:
     """Keep the local cluster and `routing.maxFallbacks` peers, in the plan's order.
 
-    Healthy peers are chosen first, and among them those in `routing.order`. After the first few, the best
+    Healthy peers are chosen first, and among them those in the callers' order. After the first few, the best
     peer of each further region is preferred, so that the loss of a region leaves a gateway with fallbacks
     even while no manager can send it others.
     """
@@ -182,7 +184,8 @@ def _limit_fallbacks(
         if fallback.cluster in reachable_clusters and fallback.cluster != cluster
     ]
     healthy = [peer.cluster for peer in peers if peer.because.reason in HEALTHY_FALLBACK_REASONS]
-    listed = [name for name in routing.order if name in healthy]
+    order = routing.site_orders.get(locality_by_cluster.get(cluster, Locality()).region, routing.order)
+    listed = [name for name in order if name in healthy]
     by_region: dict[str, ClusterName] = {}
     for name in healthy:
         by_region.setdefault(locality_by_cluster[name].region if name in locality_by_cluster else "", name)

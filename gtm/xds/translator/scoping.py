@@ -245,6 +245,7 @@ def _public_services(scopes: FleetScopingContext, scope: ClusterScope) -> set[Se
         spec = scopes.global_services[key].spec
         named = (
             *spec.routing.order,
+            *spec.routing.listed_sites,
             *spec.routing.weights,
             *(target.cluster for target in spec.targets or ()),
         )

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A real gateway keeps the residency rule of the clients that DNS sends to it, also when its pods fail."""
+"""A real gateway keeps the residency rule and site order of its public clients, also when its pods fail."""
 
 import pytest
 
@@ -19,8 +19,9 @@ async def test_a_failover_keeps_a_client_within_its_allowed_regions(tmp_path, se
     pki, clients = make_pki(tmp_path / "pki", CLUSTERS), client_map_of_regions(*REGIONS.values())
     async with running_mesh(tmp_path, pki, CLUSTERS, (service_document("shop/web", [HOST]),), {}) as mesh:
 
-        async def served_by(residency, healthy):
-            routing = {"strategy": "failover", "order": ["us", "eu"], "policy": {"residency": residency}}
+        async def served_by(residency, healthy, orders=None):
+            routing = {"strategy": "failover", "order": ["us", "eu", "ap"], "orderByLocality": orders}
+            routing["policy"] = {"residency": residency}
             service = service_document("shop/web", [HOST], spec={"routing": routing})
             state = world(healthy=healthy, total=2, regions=REGIONS)
             documents = state.documents.update({clients.key: clients, service.key: service})
@@ -38,3 +39,8 @@ async def test_a_failover_keeps_a_client_within_its_allowed_regions(tmp_path, se
         assert await served_by(rule, {"ap": 0, "eu": 2, "us": 2}) == {"eu"}
         assert await served_by(rule, {"ap": 0, "eu": 0, "us": 2}) == set()
         assert await served_by({}, {"ap": 0, "eu": 0, "us": 2}) == {"us"}
+        orders = {"eu-region": ["ap", "eu"]}
+        assert await served_by({}, {"ap": 2, "eu": 2, "us": 2}, orders) == {"ap"}
+        assert await served_by({}, {"ap": 0, "eu": 2, "us": 2}, orders) == {"eu"}
+        assert await served_by({}, {"ap": 0, "eu": 0, "us": 2}, orders) == set()
+        assert await served_by({}, {"ap": 2, "eu": 0, "us": 2}, {"ap-region": ["eu"]}) == set()

@@ -1,0 +1,130 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The rules of `gtm analyze` for `routing.orderByLocality`."""
+
+from collections.abc import Iterator
+
+from gtm.model.document import Document, GlobalService
+from gtm.model.geography.site_orders import client_orders, gateway_order, regions_by_client_locality
+from gtm.policy.analysis.dns import is_within
+from gtm.policy.finding import Finding, Severity, finding_on
+from gtm.policy.multicluster.implicit_services import is_implied
+from gtm.policy.translate.document_set import DocumentSet
+from gtm.settings.validation_errors import suggest_name
+
+_PATH = "spec.routing.orderByLocality"
+
+
+def invalid_site_orders(resources: DocumentSet) -> Iterator[Finding]:
+    """Reports an orderByLocality with an unknown locality or site, or that gateways cannot follow in full."""
+    services = [service for service in resources.services if service.spec.routing.order_by_locality]
+    if not services:
+        return
+    clients = regions_by_client_locality(resources.client_map.spec if resources.client_map else None)
+    regions = {cluster.spec.locality.region for cluster in resources.clusters.values()}
+    localities = sorted({*clients, *clients.values(), *regions} - {""})
+    clusters = sorted(resources.all_clusters)
+    for service in services:
+        if service.spec.routing.single_active:
+            message = "has no effect, because singleActive sends all traffic to the active cluster"
+            yield finding_on(Severity.WARNING, service, _PATH, message, "remove one of them")
+        for locality in service.spec.routing.site_orders:
+            if locality not in localities:
+                message = (
+                    f"there is no client locality or region named {locality}, so no client gets this order"
+                )
+                hint = suggest_name(locality, localities)
+                yield finding_on(_severity(service), service, f"{_PATH}.{locality}", message, hint)
+        yield from _unknown_sites(resources, service, clusters)
+        yield from _narrowed_gateways(resources, service)
+
+
+def site_orders_not_served(resources: DocumentSet) -> Iterator[Finding]:
+    """Reports a DnsPublication or zone transfer with a name that has orderByLocality. It has one answer."""
+    services = [service for service in resources.services if service.spec.routing.site_orders]
+    copies: list[tuple[Document, str, str, str, str | None]] = [
+        (each, "spec.clientLocality", "the provider gives", each.spec.zone, each.spec.client_locality)
+        for each in resources.publications
+    ]
+    copies += [
+        (each, "spec.transfer.clientLocality", "secondaries give", each.spec.origin, transfer.client_locality)
+        for each in resources.zones
+        if (transfer := each.spec.transfer)
+    ]
+    client_map = resources.client_map.spec if resources.client_map else None
+    localities = regions_by_client_locality(client_map)
+    for document, path, servers, zone, locality in copies:
+        affected = [
+            service
+            for service in services
+            if any(is_within(host, zone) for host in service.spec.hosts)
+            and len(
+                {each and each.sites for each in client_orders(service.spec.routing, client_map).values()}
+            )
+            > 1
+        ]
+        if not affected:
+            continue
+        names = str(affected[0].service) + (f" and {len(affected) - 1} more" if affected[1:] else "")
+        if locality in localities:
+            message = (
+                f"{servers} all clients the answers of {locality}, whatever orderByLocality of {names} says"
+            )
+            yield finding_on(Severity.WARNING, document, path, message, "delegate those names to gtm instead")
+        else:
+            message = f"{servers} all clients the same answer, and cannot follow orderByLocality of {names}"
+            hint = (
+                "delegate those names to gtm, or set clientLocality to the locality whose answers all may get"
+            )
+            severity = Severity.WARNING if all(map(is_implied, affected)) else Severity.ERROR
+            yield finding_on(severity, document, path, message, hint)
+
+
+def _severity(service: GlobalService) -> Severity:
+    """An error rejects every change, and any team's export can create an implicit service."""
+    return Severity.WARNING if is_implied(service) else Severity.ERROR
+
+
+def _unknown_sites(resources: DocumentSet, service: GlobalService, clusters: list[str]) -> Iterator[Finding]:
+    with_targets = sorted({target.cluster for target in service.spec.targets or ()})
+    exporters = resources.gateway_use.clusters_by_service.get(service.service)
+    for locality, sites in service.spec.routing.site_orders.items():
+        for index, site in enumerate(sites):
+            path = f"{_PATH}.{locality}[{index}]"
+            if site in with_targets:
+                continue
+            if not service.spec.ports:
+                message = f"the service has no target in {site}"
+                yield finding_on(Severity.ERROR, service, path, message, suggest_name(site, with_targets))
+            elif site not in clusters:
+                message = f"there is no Cluster named {site}"
+                yield finding_on(_severity(service), service, path, message, suggest_name(site, clusters))
+            elif exporters and site not in exporters:
+                message = f"{site} does not export the service, so it gets no traffic"
+                yield finding_on(Severity.WARNING, service, path, message, "deploy the service there")
+
+
+def _narrowed_gateways(resources: DocumentSet, service: GlobalService) -> Iterator[Finding]:
+    """Report the gateways whose own callers lose sites to the orders of public clients."""
+    spec, use = service.spec, resources.gateway_use
+    if not (spec.ports and spec.hosts and use.has_gateways) or service.service in use.bypassing_services:
+        return
+    of_clients = client_orders(spec.routing, resources.client_map.spec if resources.client_map else None)
+    with_targets = {target.cluster for target in spec.targets or ()}
+    for name, cluster in resources.clusters.items():
+        region = cluster.spec.locality.region
+        order = gateway_order(spec.routing, name, region, of_clients.values())
+        if order is None or name in with_targets or order.sites == spec.routing.site_orders.get(region):
+            continue
+        cause = f"the gateways in {name} also serve public clients"
+        hint = (
+            f"list the same sites for {', '.join(order.localities)}, or give callers a service without hosts"
+        )
+        if not order.sites:
+            message = f"{cause}, and no site is allowed for all their requests, so these would fail"
+            yield finding_on(_severity(service), service, _PATH, message, hint)
+        else:
+            can_fail_over = len(order.sites) > 1 and region not in spec.routing.site_orders
+            message = f"{cause}, so their own callers can use only {', '.join(order.sites)}"
+            yield finding_on(
+                Severity.INFO if can_fail_over else Severity.WARNING, service, _PATH, message, hint
+            )
