@@ -16,7 +16,7 @@ import h11
 from gtm.model.check_failure import CheckFailure, FailureKind
 from gtm.model.document.health_check import MAX_BODY_BYTES, HealthCheck
 from gtm.monitor.checks.allow_list import why_outside_allow_list
-from gtm.monitor.checks.connection import Connection
+from gtm.monitor.checks.connection import CLIENT_CERTIFICATE_REQUIRED, Connection
 from gtm.monitor.checks.deadline import TIMER_SLACK_S, StallMeter
 from gtm.monitor.checks.handshake_window import HandshakeWindow
 from gtm.monitor.checks.http import encode_request, request_head, send_request
@@ -390,6 +390,9 @@ class HttpResult(NamedTuple):
     header_names: frozenset[bytes] = frozenset()
     failure: str = ""
     is_timeout: bool = False
+    demands_client_certificate: bool = False
+    is_certificate_expired: bool | None = None
+    """None unless the server has presented a certificate that is valid or has expired."""
 
 
 def _result_of(head: h11.Response) -> HttpResult:
@@ -409,10 +412,14 @@ class HttpRequester(AddressChecker):
         """Raises LocalCheckError."""
         self._has_timed_out = False
         failure = await self.run()
-        return (
-            self.last_response
-            if failure is None
-            else HttpResult(None, failure=str(failure), is_timeout=self._has_timed_out)
+        if failure is None:
+            is_expired = self._tls.is_certificate_expired() if self._tls else None
+            return self.last_response._replace(is_certificate_expired=is_expired)
+        return HttpResult(
+            None,
+            failure=str(failure),
+            is_timeout=self._has_timed_out,
+            demands_client_certificate=failure == CLIENT_CERTIFICATE_REQUIRED,
         )
 
     async def _exchange(

@@ -12,10 +12,13 @@ import ssl
 from contextlib import suppress
 
 from gtm.monitor.checks.target import CheckFailedError, LocalCheckError
+from gtm.monitor.checks.tls_chain import peer_certificates
 from gtm.monitor.checks.tls_session import TlsSession, resume_session
 
+CLIENT_CERTIFICATE_REQUIRED = "TLS: the server requires a client certificate"
 _READ_BYTES = 4096
 _MAX_RECEIVED_BYTES = 256 * 1024
+_CERTIFICATE_ALERTS = ("ALERT_CERTIFICATE_REQUIRED", "ALERT_BAD_CERTIFICATE", "ALERT_HANDSHAKE_FAILURE")
 
 
 class Connection:
@@ -70,6 +73,10 @@ class Connection:
                 tls.do_handshake()
             except (ssl.SSLWantReadError, ssl.SSLWantWriteError) as error:
                 await self._ready(for_writing=isinstance(error, ssl.SSLWantWriteError))
+            except ssl.SSLError as error:
+                if session is None:  # An offered session already has the server's certificates.
+                    self._raise_if_certificate_required(error)
+                raise
             else:
                 return tls
 
@@ -79,6 +86,10 @@ class Connection:
                 data = data[self._socket.send(data) :]
             except (BlockingIOError, ssl.SSLWantWriteError, ssl.SSLWantReadError) as error:
                 await self._ready(for_writing=not isinstance(error, ssl.SSLWantReadError))
+            except (ConnectionError, ssl.SSLEOFError):
+                if isinstance(self._socket, ssl.SSLSocket):
+                    self._read_alert()
+                raise
 
     async def receive(self) -> bytes:
         """Return the next few bytes, or none at the end. Other tasks run first, however fast the peer is."""
@@ -93,6 +104,9 @@ class Connection:
                 data = self._socket.recv(_READ_BYTES)
             except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) as error:
                 await self._ready(for_writing=isinstance(error, ssl.SSLWantWriteError))
+            except ssl.SSLError as error:
+                self._raise_if_certificate_required(error)
+                raise
             else:
                 self._received_bytes += len(data)
                 self.first_byte = self.first_byte or data[:1]
@@ -112,6 +126,25 @@ class Connection:
             with suppress(OSError, ValueError):
                 self._socket.unwrap()
         self._socket.close()
+
+    def _read_alert(self) -> None:
+        """In TLS 1.3, the server rejects a client after the handshake, and may close before the request."""
+        try:
+            self._socket.recv(1)
+        except ssl.SSLError as error:
+            self._raise_if_certificate_required(error)
+
+    def _raise_if_certificate_required(self, error: ssl.SSLError) -> None:
+        """TLS 1.2 has no alert of its own for this (RFC 5246, 7.4.6).
+
+        A server that has sent its certificate has accepted the client's versions and ciphers, though.
+        """
+        if (
+            isinstance(self._socket, ssl.SSLSocket)
+            and (getattr(error, "reason", None) or "").endswith(_CERTIFICATE_ALERTS)
+            and peer_certificates(self._socket, is_verified=False)
+        ):
+            raise CheckFailedError(CLIENT_CERTIFICATE_REQUIRED) from None
 
     async def _ready(self, *, for_writing: bool) -> None:
         """Wait until the socket is ready. The reader stays registered, which saves system calls."""

@@ -121,6 +121,12 @@ class TlsClient:
             # The random age spreads the full handshakes of addresses that started together.
             self._session_until = time.monotonic() + MAX_SESSION_AGE_S * SystemRandom().uniform(0.5, 1)
 
+    def is_certificate_expired(self) -> bool | None:
+        """Return None if the server has presented no certificate, or one that is not valid yet."""
+        if self._chain is None or time.time() < self._chain.leaf.dates.from_s:
+            return None
+        return time.time() >= self._chain.leaf.dates.until_s
+
     def min_validity_failure(self) -> str | None:
         """Return the failure reason if the last certificate expires within `minValidity`.
 

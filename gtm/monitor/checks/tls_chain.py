@@ -79,13 +79,17 @@ def parse_chain(certificates: Sequence[bytes], *, is_verified: bool) -> ServerCh
 def peer_chain(tls: ssl.SSLSocket | ssl.SSLObject) -> ServerChain | None:
     """Return the server's chain after a full handshake."""
     is_verified = tls.context.verify_mode != ssl.CERT_NONE
+    return parse_chain(peer_certificates(tls, is_verified=is_verified), is_verified=is_verified)
+
+
+def peer_certificates(tls: ssl.SSLSocket | ssl.SSLObject, *, is_verified: bool) -> list[bytes]:
+    """Return the DER certificates that the server has sent, even if the handshake then failed."""
     method = "get_verified_chain" if is_verified else "get_unverified_chain"
     if hasattr(tls, method):
-        certificates = getattr(tls, method)()
-    else:  # Before Python 3.13, only the wrapped object has these methods.
-        chain = getattr(vars(tls)["_sslobj"], method)() or ()
-        certificates = [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain]
-    return parse_chain(certificates, is_verified=is_verified)
+        return list(getattr(tls, method)())
+    # Before Python 3.13, only the wrapped object has these methods.
+    chain = getattr(vars(tls)["_sslobj"], method)() or ()
+    return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain]
 
 
 def _parse(der: bytes) -> ChainCertificate | None:

@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The real HAProxy and nginx as HTTPS sites on loopback, which respond with 200."""
+
+import shutil
+import subprocess
+from contextlib import asynccontextmanager
+
+from tests.support.listening import listening_ports
+from tests.support.ports import free_port
+from tests.support.waiting import until
+
+
+@asynccontextmanager
+async def _running(name, arguments, port):
+    with subprocess.Popen([shutil.which(name) or f"/usr/sbin/{name}", *arguments]) as process:
+        try:
+            await until(lambda: process.poll() is not None or listening_ports([process.pid]))
+            assert process.poll() is None
+            yield port
+        finally:
+            process.kill()
+
+
+def haproxy(directory, certificate, bind_options="", max_connections=100):
+    """Return a context manager that yields the port."""
+    port, config = free_port(), directory / "haproxy.cfg"
+    config.write_text(f"""
+global
+  nbthread 1
+  maxconn 1000
+frontend site
+  mode http
+  maxconn {max_connections}
+  timeout client 10m
+  bind 127.0.0.1:{port} ssl crt {certificate} {bind_options}
+  http-request return status 200
+""")
+    return _running("haproxy", ["-db", "-f", config], port)
+
+
+def nginx(directory, certificate, directives=""):
+    """Return a context manager that yields the port."""
+    port, config = free_port(), directory / "nginx.conf"
+    paths = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
+    config.write_text(f"""
+daemon off; master_process off; pid {directory}/nginx.pid; events {{}}
+http {{
+  access_log off; {" ".join(f"{name}_temp_path {directory}/nginx;" for name in paths)}
+  server {{
+    listen 127.0.0.1:{port} ssl;
+    ssl_certificate {certificate}; ssl_certificate_key {certificate}; {directives}
+    location / {{ return 200; }}
+  }}
+}}
+""")
+    return _running("nginx", ["-e", "stderr", "-c", config], port)
