@@ -25,16 +25,23 @@ class IngressChecks:
             if not (requests := monitor.due(now_s)):
                 return
             for each in requests:
-                outcome = _outcome_of_reply(self._send(each.address, each.port, each.host_header, each.path))
-                self._open_requests.append((now_s + outcome.elapsed_s, each, outcome))
+                reply = self._send(each.address, each.port, each.host_header, each.path)
+                finished_s = now_s + min(reply.delay_s, TIMEOUT_S)
+                self._open_requests.append((finished_s, each, _outcome(reply, each.uses_tls)))
 
 
 @cache
-def _outcome_of_reply(reply):
+def _outcome(reply, uses_tls):
+    return outcome_of(_http_result(reply, uses_tls), min(reply.delay_s, TIMEOUT_S))
+
+
+def _http_result(reply, uses_tls):
     if reply.delay_s >= TIMEOUT_S:
-        return outcome_of(HttpResult(None, failure="timeout", is_timeout=True), TIMEOUT_S)
+        return HttpResult(None, failure="timeout", is_timeout=True)
     if reply.demands_certificate:
-        return outcome_of(HttpResult(None, failure="TLS: tlsv13 alert certificate required"), reply.delay_s)
-    if reply.status is None:
-        return outcome_of(HttpResult(None, failure="no connection"), reply.delay_s)
-    return outcome_of(HttpResult(reply.status, frozenset([b"age"] if reply.has_age else [])), reply.delay_s)
+        result = HttpResult(None, failure="TLS: certificate required", demands_client_certificate=True)
+    elif reply.status is None:
+        return HttpResult(None, failure="no connection")
+    else:
+        result = HttpResult(reply.status, frozenset([b"age"] if reply.has_age else []))
+    return result._replace(is_certificate_expired=reply.has_expired_certificate if uses_tls else None)
