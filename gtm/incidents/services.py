@@ -8,7 +8,7 @@ from gtm.incidents.wording import abbreviate_names
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import Liveness, Route, RoutingPlan, ServicePlan, SourceKind
-from gtm.model.reason import BY_ORDER, Reason
+from gtm.model.reason import BY_ORDER, FAILS_REQUESTS, Reason
 from gtm.model.world import World
 from gtm.routing.eligibility import DELIBERATE_ABSENCES
 
@@ -109,6 +109,18 @@ def _failed_clusters_in_panic(service: ServicePlan) -> list[str]:
     return sorted(failed) if gets_traffic else []
 
 
+def _panic_reaction(service: ServicePlan, failed: Sequence[str]) -> str:
+    used = [name for name in failed if any(name in route.weights for route in service.routes)]
+    reaction = (
+        "Too many clusters failed at once, so gtm distrusts the checks and still sends traffic to "
+        f"{abbreviate_names(used)}."
+    )
+    excluded = (entry for route in service.routes for entry in route.excluded)
+    if broken := sorted({each.cluster for each in excluded if FAILS_REQUESTS in each.because.values}):
+        reaction += f" Nearly all requests failed in {abbreviate_names(broken)}, so none go there."
+    return reaction
+
+
 def all_down_answer(service: ServicePlan) -> str:
     """Return what DNS answers for a service with targets that is down and does not fail open, or ''."""
     answer = _fixed_answer(service)
@@ -184,9 +196,7 @@ def down_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
                 reaction = f"Their traffic goes to {abbreviate_names(clusters)} anyway."
         elif len(failed := _failed_clusters_in_panic(service)) > 1:
             summary = f"{name} is in panic mode: it has no healthy endpoint in {abbreviate_names(failed)}"
-            reaction = (
-                "Too many clusters failed at once, so gtm distrusts the checks and sends traffic anyway."
-            )
+            reaction = _panic_reaction(service, failed)
             next_step += " If the service works, fix its health check."
             if failed != affected:
                 healthy = abbreviate_names([cluster for cluster in affected if cluster not in failed])

@@ -107,6 +107,7 @@ class ServiceLedger(msgspec.Struct, frozen=True, kw_only=True):
     - `settled`: kept only for services with a change budget.
     - `failed`: the addresses of targets and external gateways that a quorum found unhealthy.
     - `impaired`: by cluster, the state of a gray failure and the step that its shift has reached.
+    - `failing_requests`: the clusters that failed nearly all requests, and still fail their checks.
     """
 
     out: dict[ClusterAndSideText, OutOfRotation] = {}
@@ -118,6 +119,7 @@ class ServiceLedger(msgspec.Struct, frozen=True, kw_only=True):
     settled: BudgetedShares | msgspec.UnsetType = msgspec.UNSET
     failed: tuple[TargetAddress, ...] | msgspec.UnsetType = msgspec.UNSET
     impaired: ImpairmentByCluster | msgspec.UnsetType = msgspec.UNSET
+    failing_requests: tuple[ClusterName, ...] | msgspec.UnsetType = msgspec.UNSET
 
 
 class HostOwner(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

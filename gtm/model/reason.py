@@ -82,7 +82,7 @@ SENTENCES: dict[Reason, str] = {
     Reason.DRAINED: "{cluster} is drained: last fallback only",
     Reason.LAST_RESORT: "{cluster} is drained, but no other cluster is in rotation",
     Reason.UNREACHABLE_LAST_RESORT: "{cluster} seems unreachable, but no other cluster is in rotation",
-    Reason.PANIC: "panic mode: too many clusters failed at once, so traffic is split by endpoint count",
+    Reason.PANIC: "panic mode: too many clusters failed at once, so gtm distrusts their health checks",
     Reason.FAIL_OPEN: "no cluster is in rotation; the service fails open to {cluster}",
     Reason.ALL_DOWN_NO_DATA: "no cluster is in rotation; DNS answers with no data",
     Reason.ALL_DOWN_FALLBACK: (
@@ -130,6 +130,9 @@ FAILED_INGRESS = "failed_ingress"
 _INGRESS_FAILS = "the ingress of {cluster} fails its HTTP check at {failed_ingress}"
 BY_ORDER = "by_order"
 """The value that marks `forbidden` as the result of `routing.orderByLocality`."""
+FAILS_REQUESTS = "fails_requests"
+"""The value that marks `no-healthy-endpoints` as confirmed by real requests in panic mode."""
+_REQUESTS_FAIL = "{cluster} failed at least 90 % of its requests, and gets none until its health checks pass"
 
 NO_HEALTHY_CLUSTER_REASONS = frozenset(
     {
@@ -164,6 +167,8 @@ class Because(msgspec.Struct, frozen=True, gc=False):
             sentence = _UNCERTAIN
         elif FAILED_INGRESS in self.values:
             sentence = _INGRESS_FAILS
+        elif FAILS_REQUESTS in self.values:
+            sentence = _REQUESTS_FAIL
         return sentence.format_map(_PlaceholderValues(self.values))
 
 

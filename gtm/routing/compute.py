@@ -34,6 +34,7 @@ from gtm.routing.ledger_updates import is_outdated, orphan_writes, same_write_fo
 from gtm.routing.optimizer.shared_limits import solve_under_ceilings
 from gtm.routing.service_planner import build_service_problem, plan_service, service_endpoints_needed
 from gtm.routing.shares.failover_groups import apply_failover_groups, with_group_members
+from gtm.routing.shares.panic import review_failing_requests
 from gtm.routing.timing.overload import relieve_overload
 
 _PER_SERVICE_FIELDS = ("services", "service_ledgers", "rollouts", "active", "target_votes", "signals")
@@ -492,6 +493,10 @@ def _has_gray_failure_step(
         return True
     if ledger is not None and relieve_overload(world, key, resource.spec, ledger)[0] != ledger:
         return True
+    if ledger is not None and len(ledger.declined) > 1:
+        failing = review_failing_requests(fleet.service_inputs(key), world.current_signals(key))
+        if failing != (ledger.failing_requests or ()):
+            return True
     if not needs_review(world, key, resource.spec):
         return False
     group = with_group_members([key], fleet.services, fleet.services) if resource.spec.group else [key]

@@ -379,11 +379,13 @@ def _gateway_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine
         return []
     levels = [
         [
-            _assumed_host_counts(service, route.source.name, target.cluster, target.weight)
+            _assumed_host_counts(
+                service, route.source.name, target.cluster, target.weight, target.because.reason
+            )
             for target in route.targets
         ],
         *(
-            [_assumed_host_counts(service, route.source.name, fallback.cluster, 100)]
+            [_assumed_host_counts(service, route.source.name, fallback.cluster, 100, fallback.because.reason)]
             for fallback in route.fallbacks
         ),
     ]
@@ -416,13 +418,16 @@ def _failed_link_lines(links: FailedLinks, route: Route) -> list[ExplanationLine
 
 
 def _assumed_host_counts(
-    service: ServiceInputs, source_cluster: str, destination_cluster: str, weight: int
+    service: ServiceInputs, source_cluster: str, destination_cluster: str, weight: int, reason: Reason
 ) -> LocalityHosts:
     """Return a locality's host counts: reported ones for the local cluster, one healthy host for a peer."""
     counts = service.counts_by_cluster[destination_cluster]
-    if destination_cluster == source_cluster:
-        return LocalityHosts(weight, counts.total, counts.healthy, counts.degraded)
-    return LocalityHosts(weight, 1, 1)
+    if destination_cluster != source_cluster:
+        return LocalityHosts(weight, 1, 1)
+    if reason in {Reason.PANIC, Reason.FAIL_OPEN} and not counts.healthy:
+        # The agent marks the best endpoints as healthy, so that the cluster keeps its planned share.
+        return LocalityHosts(weight, counts.total, counts.degraded or counts.total)
+    return LocalityHosts(weight, counts.total, counts.healthy, counts.degraded)
 
 
 def _describe_eligibility(service: ServiceInputs, cluster_name: str, source: Source) -> str:

@@ -33,7 +33,7 @@ from gtm.routing.eligibility import (
 )
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shared_outage import failure_window_s, is_in_shared_outage
-from gtm.routing.shares.panic import is_below_half_healthy, is_damped
+from gtm.routing.shares.panic import is_below_half_healthy, is_damped, review_failing_requests
 from gtm.routing.timing.flap_damping import (
     FORGET_BELOW,
     PENALTY_PER_FAILURE,
@@ -121,6 +121,7 @@ def service_write(
         ledger_builder.change_reasons += describe_impairment_changes(
             old_ledger.impaired or {}, impairment_by_cluster
         )
+    record = _with_failing_requests(world, ledger_builder, record)
     if record.failed != old_ledger.failed:
         ledger_builder.change_reasons.append(
             f"addresses that fail their health check: {len(record.failed or ())}"
@@ -133,6 +134,20 @@ def service_write(
         compares=_expected_revisions(world, service.key, ledger_builder.changed_clusters),
         reason="; ".join(ledger_builder.change_reasons),
     )
+
+
+def _with_failing_requests(
+    world: World, ledger_builder: _LedgerBuilder, record: ServiceLedger
+) -> ServiceLedger:
+    service = ledger_builder.service
+    if not service.ledger.failing_requests and len(record.declined) < 2:
+        return record
+    failing = review_failing_requests(service, world.current_signals(service.key))
+    if failing != (service.ledger.failing_requests or ()):
+        ledger_builder.change_reasons.append(
+            f"clusters that fail their checks and their requests: {', '.join(failing) or 'none'}"
+        )
+    return replace(record, failing_requests=failing or msgspec.UNSET)
 
 
 def _single_active_write(world: World, service: ServiceInputs) -> LedgerWrite | None:

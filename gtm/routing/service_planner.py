@@ -41,7 +41,7 @@ from gtm.routing.optimizer.problem import (
 from gtm.routing.service_clusters import client_routes, service_cluster, unreachable_last_resorts
 from gtm.routing.shares.change_budget import BudgetedRoutes, apply_change_budget
 from gtm.routing.shares.fast_failover import remove_failed_clusters
-from gtm.routing.shares.panic import is_in_panic
+from gtm.routing.shares.panic import candidates_in_panic, clusters_failing_requests, find_panic
 from gtm.routing.shares.ranking import CandidateRankingBySource, costs_of, demand_rows, rank_candidates
 from gtm.routing.shares.rollout import move_between_clusters, split_subsets
 from gtm.routing.shares.site_orders import apply_order, orders_by_source, without_reserved_sites
@@ -163,7 +163,7 @@ def _cluster_rollout_routes(
     capacity = service.spec.capacity
     ranked = rank_candidates(service, candidates, fleet, None, range(len(routes)))
     inputs_per_route = [
-        _route_inputs(service, context, fleet.traffic_sources[row], members, None)
+        _route_inputs(service, context, fleet.traffic_sources[row], members, None, applies_panic=False)
         for row, members in ranked.candidates_by_source_row.items()
     ]
     limits = {
@@ -458,6 +458,8 @@ def _route_inputs(
     traffic_source: TrafficSource,
     candidates: tuple[RoutingCandidate, ...],
     precomputed_fallbacks: tuple[Fallback, ...] | None,
+    *,
+    applies_panic: bool = True,
 ) -> RouteInputs:
     order = context.order_by_source.get(traffic_source.source) if context.order_by_source else None
     if order is not None:
@@ -474,14 +476,11 @@ def _route_inputs(
         )
         precomputed_fallbacks = precomputed_fallbacks if tiered.candidates is candidates else None
         routing, candidates, tiers = tiered.routing, tiered.candidates, tiered.tier_by_cluster
-    return RouteInputs(
+    route_inputs = RouteInputs(
         source=traffic_source.source,
         caller_cluster=traffic_source.caller_cluster,
         candidates=candidates,
         routing=routing,
-        is_in_panic=bool(service.ledger.declined)
-        and routing.all_down != "noData"
-        and is_in_panic(candidates, service.ledger.declined, context.endpoints_needed),
         weight_override_reasons=context.weight_override_reasons,
         tier_by_cluster=tiers,
         all_eligible=precomputed_fallbacks is not None,
@@ -492,6 +491,23 @@ def _route_inputs(
         is_spread=is_spread,
         has_own_order=order is not None,
     )
+    if applies_panic and service.ledger.declined:
+        return _with_panic(service, route_inputs, context.endpoints_needed)
+    return route_inputs
+
+
+def _with_panic(service: ServiceInputs, inputs: RouteInputs, needed: float | None) -> RouteInputs:
+    broken = clusters_failing_requests(service)
+    inputs = replace(inputs, failing_requests=broken)
+    panic = find_panic(service, inputs.candidates, inputs.routing, service.ledger.declined, needed)
+    if panic is None:
+        return inputs
+    candidates = candidates_in_panic(inputs.candidates, panic, broken)
+    distrusted = {candidate.cluster: candidate for candidate in panic.destinations}
+    if panic.has_healthy_cluster:
+        return replace(inputs, candidates=candidates, distrusted=distrusted)
+    candidates = tuple(distrusted.get(candidate.cluster, candidate) for candidate in candidates)
+    return replace(inputs, candidates=candidates, failed_in_panic=panic.destinations)
 
 
 def _weight_override_reasons(service: ServiceInputs) -> Mapping[str, Because]:

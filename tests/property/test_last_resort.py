@@ -264,7 +264,7 @@ def test_behind_load_balancers_panic_mode_uses_only_clusters_that_can_serve():
         assert {rows[name] for name in found} == {min(rows.values())}, fleet
 
 
-def test_with_gateways_panic_mode_uses_every_undrained_cluster_including_the_callers_own(bundles):
+def test_with_gateways_callers_stay_local_in_panic_mode_unless_every_cluster_has_failed(bundles):
     panics = 0
     for fleet in fleets(partly_ready_sites("none"), 3):
         world = after_a_wave_of_failures(fleet, has_gateways=True, bundles=bundles)
@@ -274,7 +274,12 @@ def test_with_gateways_panic_mode_uses_every_undrained_cluster_including_the_cal
         undrained = {name for name, site in fleet.items() if not site.is_drained}
         if sum(fleet[name].ready < PODS for name in undrained) >= 2:
             panics += 1
-            assert results == [undrained] * len(results), fleet
+            if any(fleet[name].ready == PODS for name in undrained):
+                assert all(len(found) == 1 and found <= undrained for found in results), fleet
+                by_caller = dict(zip(fleet, results[2:], strict=True))
+                assert all(by_caller[name] == {name} for name in undrained), fleet
+            else:
+                assert results == [undrained] * len(results), fleet
         elif any(fleet[name].ready for name in undrained):
             assert all(found and all(fleet[name].ready for name in found) for found in results), fleet
             assert all(found <= undrained for found in results), fleet

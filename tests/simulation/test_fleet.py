@@ -374,7 +374,7 @@ def test_failed_health_checks_in_nine_of_ten_clusters_trigger_panic_mode() -> No
     assert fleet.shares() == dict.fromkeys(fleet.world.clusters(), 10)
     route = fleet.plan.services[str(WEB)].route(CLIENTS)
     assert route is not None
-    assert {target.because.reason for target in route.targets} == {Reason.PANIC}
+    assert {target.cluster for target in route.targets if target.because.reason is Reason.PANIC} == set(bad)
 
 
 def test_cluster_failures_minutes_apart_do_not_trigger_panic_mode() -> None:

@@ -37,6 +37,8 @@ def describe_ledger(service: ServiceInputs, cluster_name: str, world: World) -> 
             texts.append(f"{listener}drained for {age(ledger.drains[key][0])}")
     if cluster_name in ledger.declined:
         texts.append(f"fell below half healthy {age(ledger.declined[cluster_name])} ago")
+    if cluster_name in (ledger.failing_requests or ()):
+        texts.append("failed at least 90 % of its requests while its checks failed")
     return texts
 
 

@@ -42,20 +42,22 @@ def load_limits_of(
     rps_per_endpoint: float,
     cluster_name: str,
     ramp_or_drain_percent: int,
+    *,
+    ignores_health: bool = False,
 ) -> ClusterRpsLimits:
     """Return a cluster's limits at this ramp or drain percentage."""
     counts = service.counts_by_cluster[cluster_name]
     target_rate = rps_per_endpoint * capacity.target_utilisation
-    is_forced_up = service.active_overrides[cluster_name].force_up is not None
+    uses_all = ignores_health or service.active_overrides[cluster_name].force_up is not None
     bounds = capacity.limits.get(cluster_name)
-    limit = (counts.total if is_forced_up else counts.healthy) * target_rate * ramp_or_drain_percent / 100
+    limit = (counts.total if uses_all else counts.healthy) * target_rate * ramp_or_drain_percent / 100
     max_rps = bounds.at_most if bounds is not None and bounds.at_most is not None else math.inf
     min_rps = bounds.at_least if bounds is not None and bounds.at_least is not None else 0.0
     limit = min(limit, max_rps)
     return ClusterRpsLimits(
         soft_limit_rps=limit,
         degraded_endpoints_rps=0.0
-        if is_forced_up
+        if uses_all
         else min(counts.degraded * target_rate * ramp_or_drain_percent / 100, max_rps - limit),
         min_rps=min(min_rps * ramp_or_drain_percent / 100, limit),
         max_rps=max_rps,

@@ -325,8 +325,8 @@ class _ShareExplainer:
 def optimizer_source_of(
     route_inputs: RouteInputs, cost_matrix_row: int, demand_rps: float
 ) -> OptimizerSource | None:
-    """Return a source's input to the optimizer, or None if it is in panic or has no cluster in rotation."""
-    if route_inputs.is_in_panic:
+    """Return a source's input to the optimizer, or None if it has no healthy cluster in rotation."""
+    if route_inputs.failed_in_panic:
         return None
     usable: Sequence[RoutingCandidate] = route_inputs.candidates
     rules = STRATEGIES[route_inputs.routing.strategy]
@@ -383,8 +383,16 @@ def _limits_by_cluster(
         for candidate in source.eligible_candidates:
             if candidate.allowed_share_percent > percents.get(candidate.cluster, 0):
                 percents[candidate.cluster] = candidate.allowed_share_percent
+    distrusted = {name for source in sources for name in source.route_inputs.distrusted}
     return {
-        name: load_limits_of(service, capacity, endpoint_rps_by_cluster[name], name, percents[name])
+        name: load_limits_of(
+            service,
+            capacity,
+            endpoint_rps_by_cluster[name],
+            name,
+            percents[name],
+            ignores_health=name in distrusted,
+        )
         for name in sorted(percents)
     }
 

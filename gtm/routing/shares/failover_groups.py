@@ -17,7 +17,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.reason import Because, Reason
 from gtm.routing.eligibility import CandidateClusters, ClusterRotationPhase, FallbackTier, RoutingCandidate
 from gtm.routing.inputs.service import ServiceInputs
-from gtm.routing.shares.panic import is_below_half_healthy, is_in_panic, panic_destinations
+from gtm.routing.shares.panic import find_panic, is_below_half_healthy
 
 OWN_REASONS = frozenset({Reason.NO_ENDPOINTS, Reason.NO_HEALTHY, Reason.FORCED_DOWN})
 FailoverGroupKey = tuple[str, str]
@@ -112,20 +112,18 @@ def _places_in_panic(
         for name in service.cluster_names
         if is_below_half_healthy(service.counts_by_cluster[name])
     } | service.ledger.declined
-    if len(below_half_since) < 2 or service.spec.routing.all_down == "noData":
+    if len(below_half_since) < 2:
         return set()
     places: set[ClusterAccessPair] = set()
     for remote_access in (AccessPath.PUBLIC, AccessPath.INGRESS):
         members = [candidate for (_, access), candidate in candidates.items() if access is remote_access]
-        if is_in_panic(members, below_half_since, endpoints_needed_of(service)):
+        if panic := find_panic(
+            service, members, service.spec.routing, below_half_since, endpoints_needed_of(service)
+        ):
             accesses = (
                 (remote_access, AccessPath.LOCAL) if remote_access is AccessPath.INGRESS else (remote_access,)
             )
-            places |= {
-                (candidate.cluster, access)
-                for candidate in panic_destinations(members)
-                for access in accesses
-            }
+            places |= {(candidate.cluster, access) for candidate in panic.destinations for access in accesses}
     return places
 
 

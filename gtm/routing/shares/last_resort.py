@@ -5,7 +5,7 @@ Invariant: all targets of the route come from the best occupied row, and a drain
 that row has no other. DNS and gateways use the same table. Single-active services never do.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from enum import IntEnum
 from itertools import takewhile
 from typing import NamedTuple
@@ -42,6 +42,7 @@ class _Rank(NamedTuple):
 
     row: _Row
     is_drained: bool
+    fails_requests: bool
     is_agent_silent: bool
     has_failed_earlier: bool
     has_not_served_last: bool
@@ -71,7 +72,9 @@ def _needs_fail_open(candidate: RoutingCandidate, row: _Row) -> bool:
     return row in {_Row.CERTIFICATE_EXPIRES_SOON, _Row.NOT_READY}
 
 
-def _rank_by_cluster(candidates: Sequence[RoutingCandidate], *, fails_open: bool) -> dict[str, _Rank]:
+def _rank_by_cluster(
+    candidates: Sequence[RoutingCandidate], failing_requests: Collection[str], *, fails_open: bool
+) -> dict[str, _Rank]:
     rows = [
         (candidate, row)
         for candidate in candidates
@@ -95,6 +98,7 @@ def _rank_by_cluster(candidates: Sequence[RoutingCandidate], *, fails_open: bool
         ranks[candidate.cluster] = _Rank(
             row=row,
             is_drained=candidate.is_drained,
+            fails_requests=candidate.cluster in failing_requests,
             is_agent_silent=candidate.rotation_status.is_agent_silent,
             has_failed_earlier=failed_at_s is not None
             and failed_at_s < last_failure_s[candidate.is_drained] - _SIMULTANEOUS_S,
@@ -114,7 +118,9 @@ def route_all_down(
     `split_traffic` divides the traffic among them. By default, their numbers of endpoints do.
     """
     all_down = route_inputs.routing.all_down
-    ranks = _rank_by_cluster(ordered_candidates, fails_open=all_down == "failOpen")
+    ranks = _rank_by_cluster(
+        ordered_candidates, route_inputs.failing_requests, fails_open=all_down == "failOpen"
+    )
     if not ranks:
         reason = Reason.ALL_DOWN_NO_DATA if isinstance(all_down, str) else Reason.ALL_DOWN_FALLBACK
         outcome = Because(reason, {"cluster": ""} if all_down == "failOpen" else {})

@@ -22,7 +22,7 @@ from gtm.routing.eligibility import FallbackTier, RoutingCandidate
 from gtm.routing.shares import istio_locality
 from gtm.routing.shares.istio_locality import TieredCandidates
 from gtm.routing.shares.last_resort import route_all_down
-from gtm.routing.shares.panic import panic_destinations
+from gtm.routing.shares.panic import as_if_healthy
 from gtm.routing.shares.rounding import apportion
 from gtm.routing.shares.waterfall import (
     RouteInputs,
@@ -137,7 +137,7 @@ def route_source(route_inputs: RouteInputs) -> Route:
     keeps_split = not in_rotation and (
         rules.uses_order or rules.uses_weights or route_inputs.service_has_targets
     )
-    if route_inputs.is_in_panic and (chosen := panic_destinations(route_inputs.candidates)):
+    if chosen := route_inputs.failed_in_panic:
         if keeps_split:
             shares = _fail_open_shares(
                 route_inputs, [candidate for candidate in chosen if candidate.was_last_in_rotation] or chosen
@@ -182,24 +182,10 @@ def _has_zero_weight(route_inputs: RouteInputs, candidate: RoutingCandidate) -> 
 
 def _shares_if_healthy(route_inputs: RouteInputs, candidates: Sequence[RoutingCandidate]) -> dict[str, int]:
     """Return the strategy's shares if these candidates, in cost order, were healthy and had no others."""
-    healthy = tuple(map(_as_if_healthy, candidates))
+    healthy = tuple(map(as_if_healthy, candidates))
     healthy_inputs = replace(route_inputs, candidates=healthy)
     ordered = in_failover_order(healthy_inputs)
     return STRATEGIES[route_inputs.routing.strategy].build_route(healthy_inputs, ordered, ordered).weights
-
-
-def _as_if_healthy(candidate: RoutingCandidate) -> RoutingCandidate:
-    able = replace(
-        candidate, rank=FallbackTier.ABLE, allowed_share_percent=candidate.undrained_percent or 100
-    )
-    if candidate.rotation_status.fails_ingress_check:
-        return able  # its pods are not in doubt, so their readiness still limits its share
-    return replace(
-        able,
-        healthy_capacity_percent=100,
-        degraded_capacity_percent=0,
-        healthy_endpoint_count=candidate.endpoint_count,
-    )
 
 
 def share_reason(

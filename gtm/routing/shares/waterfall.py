@@ -34,8 +34,6 @@ class RouteInputs(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     candidates: tuple[RoutingCandidate, ...]
     """The candidate clusters in cost order."""
     routing: Routing
-    is_in_panic: bool
-    """Whether the source is in panic mode."""
     weight_override_reasons: Mapping[ClusterName, Because]
     """The reason for each weight override, by cluster."""
     tier_by_cluster: Mapping[str, int] = {}
@@ -54,6 +52,12 @@ class RouteInputs(msgspec.Struct, frozen=True, kw_only=True, gc=False):
     """Whether `routing` has `spray` for this source only."""
     has_own_order: bool = False
     """Whether `routing` has `failover` for this source only, by `orderByLocality`."""
+    failed_in_panic: tuple[RoutingCandidate, ...] = ()
+    """The clusters that share the traffic if the source is in panic mode and has no healthy one."""
+    distrusted: Mapping[ClusterName, RoutingCandidate] = {}
+    """The real state of each candidate that panic mode presents as healthy."""
+    failing_requests: frozenset[ClusterName] = frozenset()
+    """The clusters that fail their checks and nearly all requests."""
 
 
 def is_fully_in_or_out(candidate: RoutingCandidate) -> bool:
@@ -279,10 +283,13 @@ def route_of(
     targets = [candidate for candidate in ordered_candidates if candidate.cluster in percent_by_cluster]
     if len(targets) > 1:
         targets.sort(key=lambda candidate: (-percent_by_cluster[candidate.cluster], candidate.cluster))
-    others = sorted(
-        [candidate for candidate in ordered_candidates if candidate.cluster not in percent_by_cluster],
-        key=_fallback_sort_key,
-    )
+    others = [candidate for candidate in ordered_candidates if candidate.cluster not in percent_by_cluster]
+    if route_inputs.distrusted:
+        # A gateway's retries and ejections must not send a healthy cluster's clients to a failed one.
+        others = [route_inputs.distrusted.get(candidate.cluster, candidate) for candidate in others]
+        if any(target.because == Because(Reason.PANIC) for target in targets):
+            outcome = Because(Reason.PANIC)
+    others.sort(key=_fallback_sort_key)
     fallback_count = len(others) if percent_by_cluster else 0
     while fallback_count and others[fallback_count - 1].rank is FallbackTier.NONE:
         fallback_count -= 1

@@ -209,7 +209,7 @@ def test_failing_open_locally_is_preferred_to_a_cluster_that_is_probably_down(le
 
 @pytest.mark.parametrize(("has_load_balancers", "expected"), [(True, {"ap"}), (False, {"ap", "eu", "us"})])
 def test_only_gtms_own_gateways_get_clients_for_unready_pods_in_panic_mode(has_load_balancers, expected):
-    fleet = world(Routing(), healthy={"ap": 10, "eu": 0, "us": 0})
+    fleet = world(Routing(strategy="spray"), healthy={"ap": 10, "eu": 0, "us": 0})
     profiles = {
         name: replace(
             each, gateways=tuple(replace(g, connect_only=has_load_balancers) for g in each.gateways)

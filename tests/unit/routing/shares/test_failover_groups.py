@@ -97,9 +97,9 @@ def test_a_service_that_is_down_everywhere_does_not_move_its_group() -> None:
 def test_a_service_in_panic_mode_does_not_move_its_group() -> None:
     """One service's broken health check must not push the whole group into its remaining cluster."""
     doubted = {"eu": 0, "us": 0, "ap": 10}
-    now = settle_ledgers(shop(web=doubted, cart=FINE))
+    now = settle_ledgers(shop(web=doubted, cart=FINE, routing=Routing(strategy="spray")))
     assert shares(now, WEB).keys() == FINE.keys(), "panic"
-    assert shares(now, CART) == {"eu": 100}
+    assert shares(now, CART).keys() == FINE.keys()
     alone = settle_ledgers(now.evolve(services=now.services.set(WEB, reports(SICK))))
     assert "eu" not in shares(alone, CART), "one that isn't doubted pulls"
 

@@ -264,12 +264,13 @@ def test_fail_open_prefers_a_healthy_cluster_whose_return_is_not_yet_recorded() 
 
 def test_two_failures_within_five_minutes_trigger_panic_if_too_few_endpoints_remain() -> None:
     sick = {"ap": 0, "eu": 10, "us": 1}
-    assert shares(world(healthy=sick)) == {"eu": 100}
-    panicked = world(healthy=sick, service_ledgers=facts(declined={"ap": 900.0, "us": 990.0}))
+    spray = Routing(strategy="spray")
+    assert "ap" not in shares(world(spray, healthy=sick))
+    panicked = world(spray, healthy=sick, service_ledgers=facts(declined={"ap": 900.0, "us": 990.0}))
     assert shares(panicked) == {"ap": 34, "eu": 33, "us": 33}
-    assert set(reasons(panicked).values()) == {"panic"}
-    apart = world(healthy=sick, service_ledgers=facts(declined={"ap": 600.0, "us": 990.0}))
-    assert shares(apart) == {"eu": 100}
+    assert reasons(panicked) == {"ap": "panic", "eu": "sprayed", "us": "panic"}
+    apart = world(spray, healthy=sick, service_ledgers=facts(declined={"ap": 600.0, "us": 990.0}))
+    assert "ap" not in shares(apart)
 
 
 def test_there_is_no_panic_with_enough_healthy_endpoints_or_with_no_data() -> None:
@@ -283,6 +284,7 @@ def test_there_is_no_panic_with_enough_healthy_endpoints_or_with_no_data() -> No
 
 def test_a_lost_cluster_gets_no_share_in_panic_mode() -> None:
     now = world(
+        Routing(strategy="spray"),
         healthy={"ap": 0, "eu": 0, "us": 0, "b": 10},
         service_ledgers=facts(declined={"ap": 900.0, "us": 990.0, "eu": 990.0}),
         cluster_ledgers=Map({"us": ClusterLedger(lost=DEAD)}),
