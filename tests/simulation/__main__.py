@@ -16,7 +16,12 @@ from tests.simulation.chart import draw_chart
 from tests.simulation.generated_ingress import command as ingress
 from tests.simulation.generated_ingress import history_command as histories
 from tests.simulation.generated_ingress.history_judge import MEASURES
-from tests.simulation.generator import generate, generate_false_alarm, generate_recovery
+from tests.simulation.generator import (
+    generate,
+    generate_false_alarm,
+    generate_recovery,
+    generate_with_site_orders,
+)
 from tests.simulation.properties import PROPERTIES, violations
 from tests.simulation.run import simulate
 from tests.simulation.scenario import as_python
@@ -124,6 +129,13 @@ def parse_options(arguments=None):
         action="store_const",
         const=generate_false_alarm,
         help="generate only short bursts and shared failures, which should move no traffic",
+    )
+    parser.add_argument(
+        "--site-orders",
+        dest="generate",
+        action="store_const",
+        const=generate_with_site_orders,
+        help="generate only services with routing.orderByLocality",
     )
     parser.add_argument("--ingress", action="store_true", help="judge lost sites behind load balancers")
     parser.add_argument("--histories", action="store_true", help="judge ingresses that change and fail")

@@ -44,7 +44,6 @@ def _changes(run):
 def policy(run):
     """A forbidden cluster is in no answer and at no priority. An edit needs the control plane."""
     scenario = run.scenario
-    regions = {site.name: site.region for site in scenario.sites}
     for now_s, tick in _changes(run):
         forbidden = frozenset(scenario.forbidden) | {
             edit.cluster
@@ -57,7 +56,7 @@ def policy(run):
                 if cluster not in allowed_clusters(scenario, region, forbidden):
                     yield now_s, f"IPv{family} clients in {region} are sent to the forbidden {cluster}"
         for (gateway, _), levels in tick.routes.priorities.items():
-            allowed = allowed_from_gateway(scenario, regions[gateway], forbidden)
+            allowed = allowed_from_gateway(scenario, gateway, forbidden)
             for cluster in (cluster for level in levels for cluster, _ in level):
                 if cluster not in allowed and gateway not in tick.conditions.stopped:
                     yield now_s, f"the gateway in {gateway} has the forbidden {cluster} at a priority"
@@ -66,7 +65,6 @@ def policy(run):
 def fallbacks(run):
     """A gateway that omits a healthy, allowed peer keeps no drained peer, and no unlisted one instead."""
     scenario = run.scenario
-    regions = {site.name: site.region for site in scenario.sites}
     for now_s, tick in _changes(run):
         if _had_control_failure(scenario, 0, now_s):
             return
@@ -80,7 +78,7 @@ def fallbacks(run):
             levels = tick.routes.priorities[gateway, ""]
             kept = [cluster for level in levels[1:] for cluster, _ in level if cluster != gateway]
             present = {gateway, *(cluster for level in levels for cluster, _ in level)}
-            allowed = allowed_from_gateway(scenario, regions[gateway], tick.conditions.forbidden)
+            allowed = allowed_from_gateway(scenario, gateway, tick.conditions.forbidden)
             for omitted in (name for name in untouched if name in allowed and name not in present):
                 for name in kept:
                     if name in drained or (omitted in scenario.order and name not in scenario.order):

@@ -134,6 +134,8 @@ def _routing(scenario, forbidden):
     }
     if scenario.strategy == "weighted":
         routing["weights"] = {site.name: site.weight for site in scenario.sites}
+    if scenario.site_orders:
+        routing["orderByLocality"] = dict(scenario.site_orders)
     if scenario.single_active:
         routing["singleActive"] = scenario.single_active
     if scenario.change_budget:

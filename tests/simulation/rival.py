@@ -92,7 +92,8 @@ class _HealthChecks:
             for name in allowed_clusters(self._scenario, region, conditions.forbidden)
             if (name, family) in self._healthy and name not in conditions.drained
         ]
-        return [name for name in self._scenario.order if name in usable][:1] or usable
+        order = dict(self._scenario.site_orders).get(region, self._scenario.order)
+        return [name for name in order if name in usable][:1] or usable
 
 
 def _with_spillover(priorities, conditions):

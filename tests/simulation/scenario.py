@@ -97,6 +97,7 @@ class Scenario:
     `rate` is in requests per second, of which `public_share` comes through DNS and the rest from callers in
     the clusters. `failback` is `auto`, `manual` or a delay in seconds. `residency` pairs a caller's region
     with the regions that may serve it. `seed` selects the timers' phases and the sampled requests.
+    `site_orders` pairs a region with its entry in `orderByLocality`.
     `gray_settings` pairs fields of `grayFailure` with values.
     `long_polls` and `watches` are shares of the requests.
 
@@ -126,6 +127,7 @@ class Scenario:
     partial_family: str = "noData"
     forbidden: tuple[str, ...] = ()
     residency: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    site_orders: tuple[tuple[str, tuple[str, ...]], ...] = ()
     bake_s: int = 20
     seed: int = 0
     change_budget: float | None = None

@@ -57,6 +57,11 @@ def _without_site(scenario, removed):
         ),
         incidents=tuple(incident for incident in scenario.incidents if incident.cluster != removed.name),
         order=tuple(name for name in scenario.order if name != removed.name),
+        site_orders=tuple(
+            (region, others)
+            for region, listed in scenario.site_orders
+            if (others := tuple(name for name in listed if name != removed.name))
+        ),
         forbidden=tuple(name for name in scenario.forbidden if name != removed.name),
     )
 

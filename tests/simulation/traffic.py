@@ -224,10 +224,9 @@ class IdealSecond(NamedTuple):
 
 def ideal_second(scenario, conditions):
     """Return one second under a router that knows the truth, has no caches and obeys the policy."""
-    regions = {site.name: site.region for site in scenario.sites}
     sources = [
         (
-            allowed_from_gateway(scenario, regions[name], conditions.forbidden),
+            allowed_from_gateway(scenario, name, conditions.forbidden),
             (None,),
             rate,
             conditions.bad_callers.get(name, 0.0),

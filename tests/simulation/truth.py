@@ -198,15 +198,20 @@ class Timeline:
 def allowed_clusters(scenario, region, forbidden):
     """Return the clusters that may serve callers from a region."""
     regions = dict(scenario.residency).get(region, scenario.regions)
+    listed = dict(scenario.site_orders).get(region, scenario.names)
     return tuple(
-        site.name for site in scenario.sites if site.region in regions and site.name not in forbidden
+        site.name
+        for site in scenario.sites
+        if site.region in regions and site.name in listed and site.name not in forbidden
     )
 
 
 @lru_cache(maxsize=256)
-def allowed_from_gateway(scenario, region, forbidden):
-    """Return the clusters that a region's gateways may use. They obey each client that DNS may send there."""
+def allowed_from_gateway(scenario, cluster, forbidden):
+    """Return the clusters that a gateway may use. It obeys each client that DNS may send to its cluster."""
+    region = next(site.region for site in scenario.sites if site.name == cluster)
     clients = [client for client, regions in scenario.residency if region in regions]
+    clients += [client for client, sites in scenario.site_orders if cluster in sites]
     return tuple(
         name
         for name in allowed_clusters(scenario, region, forbidden)

@@ -98,15 +98,6 @@ class GlobalServiceSpec(ServiceFields):
         raise_validation_errors(errors)
         return self
 
-    @model_validator(mode="after")
-    def _can_follow_site_orders(self) -> Self:
-        if self.headless and self.routing.order_by_locality:
-            raise ValueError(
-                "routing.orderByLocality: a headless service has the same endpoints for all callers; "
-                "remove one of them"
-            )
-        return self
-
     @property
     def without_quorum(self) -> Literal["localChecks", "hold"]:
         """The value of `routing.withoutQuorum`, or its default for this service."""

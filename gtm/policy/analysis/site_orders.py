@@ -3,7 +3,7 @@
 
 from collections.abc import Iterator
 
-from gtm.model.document import Document, GlobalService
+from gtm.model.document import ClientMapSpec, DnsPublication, DnsZone, Document, GlobalService, Routing
 from gtm.model.geography.site_orders import client_orders, gateway_order, regions_by_client_locality
 from gtm.policy.analysis.dns import is_within
 from gtm.policy.finding import Finding, Severity, finding_on
@@ -27,6 +27,9 @@ def invalid_site_orders(resources: DocumentSet) -> Iterator[Finding]:
         if service.spec.routing.single_active:
             message = "has no effect, because singleActive sends all traffic to the active cluster"
             yield finding_on(Severity.WARNING, service, _PATH, message, "remove one of them")
+        elif service.spec.headless:
+            message = "cannot hold, because a headless service has the same endpoints for all callers"
+            yield finding_on(_severity(service), service, _PATH, message, "remove one of them")
         for locality in service.spec.routing.site_orders:
             if locality not in localities:
                 message = (
@@ -40,7 +43,6 @@ def invalid_site_orders(resources: DocumentSet) -> Iterator[Finding]:
 
 def site_orders_not_served(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a DnsPublication or zone transfer with a name that has orderByLocality. It has one answer."""
-    services = [service for service in resources.services if service.spec.routing.site_orders]
     copies: list[tuple[Document, str, str, str, str | None]] = [
         (each, "spec.clientLocality", "the provider gives", each.spec.zone, each.spec.client_locality)
         for each in resources.publications
@@ -51,32 +53,47 @@ def site_orders_not_served(resources: DocumentSet) -> Iterator[Finding]:
         if (transfer := each.spec.transfer)
     ]
     client_map = resources.client_map.spec if resources.client_map else None
-    localities = regions_by_client_locality(client_map)
     for document, path, servers, zone, locality in copies:
         affected = [
-            service
-            for service in services
-            if any(is_within(host, zone) for host in service.spec.hosts)
-            and len(
-                {each and each.sites for each in client_orders(service.spec.routing, client_map).values()}
-            )
-            > 1
+            name
+            for name, routing in _routings_in(resources, zone)
+            if routing.site_orders and _depends_on_client(routing, client_map)
         ]
         if not affected:
             continue
-        names = str(affected[0].service) + (f" and {len(affected) - 1} more" if affected[1:] else "")
-        if locality in localities:
-            message = (
-                f"{servers} all clients the answers of {locality}, whatever orderByLocality of {names} says"
-            )
-            yield finding_on(Severity.WARNING, document, path, message, "delegate those names to gtm instead")
+        orders = f"orderByLocality of {affected[0]}" + (
+            f" and {len(affected) - 1} more" if affected[1:] else ""
+        )
+        hint = "delegate those names to gtm"
+        if locality in regions_by_client_locality(client_map):
+            message = f"{servers} all clients the answers of {locality}, whatever {orders} says"
+            yield finding_on(Severity.WARNING, document, path, message, hint)
         else:
-            message = f"{servers} all clients the same answer, and cannot follow orderByLocality of {names}"
-            hint = (
-                "delegate those names to gtm, or set clientLocality to the locality whose answers all may get"
-            )
-            severity = Severity.WARNING if all(map(is_implied, affected)) else Severity.ERROR
-            yield finding_on(severity, document, path, message, hint)
+            message = f"{servers} all clients the same answer, and cannot follow {orders}"
+            hint += ", or set clientLocality to the locality whose answers all may get"
+            yield finding_on(Severity.ERROR, document, path, message, hint)
+
+
+def _routings_in(resources: DocumentSet, zone: str) -> Iterator[tuple[str, Routing]]:
+    """Yield the settings that may apply to a name in a zone. A service without hosts may discover any."""
+    owners: list[DnsZone | DnsPublication] = [each for each in resources.zones if each.spec.origin == zone]
+    owners += [each for each in resources.publications if each.spec.zone == zone]
+    for owner in owners:
+        if owner.spec.default_routing is not None:
+            yield str(owner.key), owner.spec.default_routing
+    discovers_hosts = any(owner.spec.cluster_hosts for owner in owners)
+    for service in resources.services:
+        hosts = service.spec.hosts
+        if (
+            any(is_within(host, zone) for host in hosts)
+            if hosts
+            else discovers_hosts and not is_implied(service)
+        ):
+            yield str(service.service), service.spec.routing
+
+
+def _depends_on_client(routing: Routing, client_map: ClientMapSpec | None) -> bool:
+    return len({order.sites if order else None for order in client_orders(routing, client_map).values()}) > 1
 
 
 def _severity(service: GlobalService) -> Severity:

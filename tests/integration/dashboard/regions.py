@@ -19,6 +19,7 @@ kind: GlobalService
 metadata: {namespace: demo, name: www}
 spec:
   hosts: [www.example.test]
+  routing: %s
   targets: [%s]
   healthCheck: {protocol: HTTP, port: %d, path: /healthz, interval: 1s, timeout: 1s, fall: 2, rise: 2}
 ---
@@ -55,7 +56,7 @@ class Regions:
 
 
 @asynccontextmanager
-async def running_regions(root, addresses=ADDRESSES):
+async def running_regions(root, addresses=ADDRESSES, routing="{}"):
     port = free_port()
     regions = Regions(Standalone(root), {cluster: Site() for cluster in addresses})
     regions.write_geoip_file()
@@ -63,7 +64,7 @@ async def running_regions(root, addresses=ADDRESSES):
         f"{{cluster: {cluster}, address: {address}}}" for cluster, address in addresses.items()
     )
     resources = zone("example").replace("shop.test", "example.test")
-    regions.up.file.write_text(resources + SERVICE % (targets, port, regions.geoip_file))
+    regions.up.file.write_text(resources + SERVICE % (routing, targets, port, regions.geoip_file))
     async with AsyncExitStack() as stack:
         for cluster, site in regions.sites.items():
             await stack.enter_async_context(site.running(addresses[cluster], port))

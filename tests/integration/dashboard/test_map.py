@@ -102,6 +102,16 @@ async def test_the_map_draws_every_area_and_marks_the_dead_site(browser, regions
     assert all(url.startswith(f"http://{regions.up.api}/") for url in browser.requests), browser.requests
 
 
+async def test_the_map_and_the_lookup_follow_an_order_of_sites(browser, tmp_path):
+    async with running_regions(tmp_path, routing="{orderByLocality: {japan: [eu-central-1]}}") as regions:
+        await regions.show(browser, "map")
+        await browser.until(
+            "document.querySelector('.route[data-source=\"clients:japan\"]')?.dataset.to === 'eu-central-1'"
+        )
+        await look_up(browser, "203.0.113.9")
+        await browser.until(f"{TEXT}.includes('eu-central-1 is the first cluster in rotation')")
+
+
 async def test_the_lookup_agrees_with_dns_and_gtm_explain(browser, regions):
     await regions.show(browser, "map")
     localities = {

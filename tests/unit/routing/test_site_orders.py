@@ -8,7 +8,7 @@ from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.publish.desired import PublicationInputs, desired_records
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.services import down_incidents
-from gtm.model.document import DnsPublication, DnsZone
+from gtm.model.document import DnsPublication, DnsZone, Routing
 from gtm.model.ledger import OutOfRotation
 from gtm.model.override import Action
 from gtm.model.plan import Source, SourceKind
@@ -176,7 +176,6 @@ def test_forecasts_and_explanations_follow_the_order():
     [
         ({"europe": []}, {}, r"orderByLocality\[europe\]: is empty"),
         ({"europe": ["fra", "ams", "fra"]}, {}, "fra is listed twice"),
-        (ORDERS, {"headless": True}, "the same endpoints for all callers"),
         (ORDERS, {"boundTo": "fra"}, "routing.orderByLocality names another cluster"),
     ],
 )
@@ -185,11 +184,12 @@ def test_an_order_that_cannot_hold_is_invalid(orders, spec, message):
         fleet(orders, spec=spec)
 
 
-def test_an_unknown_locality_or_site_is_an_error_with_the_nearest_match():
+def test_an_unknown_name_or_a_headless_service_is_an_error_with_a_hint():
     targets = {"ports": [], "targets": [{"cluster": "fra", "address": "192.0.2.1"}]}
     for state, texts in (
         (fleet({"eurpoe": ["fra"]}), ("no client locality or region named eurpoe", "did you mean europe?")),
         (fleet({"europe": ["fraa"]}), ("no Cluster named fraa", "did you mean fra?")),
+        (fleet({"de": ["fra"]}, hosts=(), spec={"headless": True}), ("headless", "the same endpoints")),
         (fleet({"europe": ["ams"]}, spec=targets), ("the service has no target in ams", "fra")),
     ):
         ((severity, text),) = findings(state)
@@ -206,6 +206,10 @@ def test_a_provider_or_secondary_needs_a_chosen_locality(choice, severity):
     spec = {"origin": "example.com", "soa": soa, "ns": ["ns.example.net"], "transfer": transfer}
     for copy in (publication, DnsZone.model_validate({"metadata": metadata, "spec": spec})):
         assert [level for level, text in findings(state, copy) if "all clients" in text] == [severity]
+    default = {"defaultRouting": Routing(order_by_locality=ORDERS), "clusterHosts": True}
+    for other, fields in ((fleet(None), default), (fleet(hosts=()), {"clusterHosts": True})):
+        discovering = DnsZone.model_validate({"metadata": metadata, "spec": spec | fields})
+        assert [level for level, _ in findings(other, discovering)] == [severity]
     services = service_dns(state.global_services().values())
     inputs = PublicationInputs(
         plan=compute_plan(state)[0], services=services, client_map=state.client_map().spec

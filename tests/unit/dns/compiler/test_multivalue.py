@@ -152,6 +152,21 @@ def test_a_node_without_a_quorum_drops_only_the_cluster_that_fails_its_own_check
     assert {frozenset(answer) for answer in one_cycle(table_of(world, plan))} == {frozenset({US, AP})}
 
 
+def test_an_order_keeps_unlisted_clusters_out_of_every_family_and_of_a_nodes_own_fallback():
+    ordered = multivalue(SITES | {"ap": [AP, "2001:db8::1"]}, {"orderByLocality": {"default": ["eu", "us"]}})
+    world = silenced(voted(fleet(ordered), results(passing=ALL)), "abc")
+    assert one_cycle(table_of(world)) == [[EU]]
+    assert not addresses(ask(table_of(world), HOST, "AAAA"))
+
+    def own_plan(*failing):
+        votes = results(*failing, passing=ALL)
+        own = ServiceLocalCheckResults(target_check_results=votes, is_store_reachable=False)
+        return plan_with_local_results(fleet_inputs_of(world), WEB, own)
+
+    assert own_plan(EU).routes[0].weights == {"us": 100}
+    assert own_plan(EU, US) is None
+
+
 def test_publications_have_one_record_set_with_every_cluster():
     sites = {f"c{n}": [f"192.0.2.{n}"] for n in range(1, 6)} | {"c0": ["192.0.2.7", "192.0.2.8", "192.0.2.9"]}
     world = fleet(multivalue(sites))
