@@ -57,6 +57,7 @@ class LateChecks(msgspec.Struct, frozen=True, kw_only=True):
 
     interval_s: float
     fitting_interval_s: float
+    """The longest wait of a late check. Other releases require this field."""
 
 
 class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
@@ -200,7 +201,7 @@ class PortEvidence(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_def
 class AddressVote(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     """One witness's result for one address, after fall/rise thresholds. `reason` is the last failure.
 
-    A `provisional` result is a pass from before a restart, or a first failure that has not reached `fall`.
+    A `provisional` result is an old saved pass, or a first failure that has not reached `fall`.
     """
 
     healthy: bool
@@ -220,6 +221,8 @@ class AddressVote(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     """Whether an unhealthy address passes the check except for `tls.minValidity`, so it still serves."""
     failure_kind: str = ""
     """The `FailureKind` of `reason`. Stored votes may lack it."""
+    streak: int = 0
+    """In the votes that a process saves when it stops, the results in a row that contradict `healthy`."""
 
     @property
     def failure(self) -> CheckFailure:

@@ -35,7 +35,7 @@ SITES = {"fra": "198.18.1.1", "nyc": "198.18.2.1", "sin": "198.18.3.1"}
 NODES = ("198.18.0.1", "198.18.0.2")
 GDNSD = "198.18.0.3"
 PORTS = {"HTTP": 80, "HTTPS": 443, "gdnsd": 8080}
-FAULTS = {"refuse": "reject with tcp reset", "drop": "drop"}
+FAULTS = {"refuse": "reject with tcp reset", "drop": "drop", "503": None}
 INTERVAL_S = 5
 WARM_UP_S = 3 * INTERVAL_S
 DEADLINE_S = 120
@@ -51,7 +51,7 @@ http {
     listen %(address)s:80 backlog=4096; listen %(address)s:8080 backlog=4096;
     listen %(address)s:443 ssl backlog=4096;
     ssl_certificate %(certificate)s; ssl_certificate_key %(certificate)s; ssl_protocols TLSv1.2 TLSv1.3;
-    location = /healthz { return 200 ok; }
+    location = /healthz { if (-f %(root)s/failing) { return 503; } return 200 ok; }
   }
 }
 """
@@ -68,7 +68,9 @@ def start_sites(stack, directory):
     for site, address in SITES.items():
         root = directory / site
         root.mkdir()
-        (root / "nginx.conf").write_text(_NGINX % {"address": address, "certificate": certificate})
+        (root / "nginx.conf").write_text(
+            _NGINX % {"address": address, "certificate": certificate, "root": root}
+        )
         stack.enter_context(running(["nginx", "-e", "stderr", "-p", root, "-c", "nginx.conf"], root))
         deadline = time.monotonic() + DEADLINE_S
         while not (root / "nginx.pid").exists():
@@ -182,7 +184,11 @@ def seconds_until_all_answer(started, servers, queries, site):
 
 
 @contextmanager
-def primary_lost(fault):
+def primary_lost(directory, fault):
+    if fault == "503":
+        (directory / "fra/failing").touch()
+        yield
+        return
     # On loopback, a checker connects from the site's own address, so only the ports let its resets pass.
     ports = ", ".join(map(str, PORTS.values()))
     rule = f"ip daddr {SITES['fra']} tcp dport {{ {ports} }} {FAULTS[fault]}"
@@ -231,7 +237,7 @@ def measure_failover(stack, directory, count, protocol, fault, quiet_s):
         result |= measure_quiet(directory, processes, count, quiet_s)
     log = directory / "gtm/output"
     plans = log.read_text().count("plan_changed")
-    with primary_lost(fault):
+    with primary_lost(directory, fault):
         times = seconds_until_all_answer(time.monotonic(), servers, queries, "nyc")
     result["gtm_s"], result["gdnsd_s"] = times
     return result | {"plans": log.read_text().count("plan_changed") - plans}

@@ -81,7 +81,8 @@ def _many_names_rows() -> list[Row]:
         )
         for count in (300, 3000)
         for protocol in ("HTTP", "HTTPS")
-        for fault, how, limit in (("refuse", "refused", 1.1), ("drop", "dropped", 1.3))
+        for fault, how, limit in (("refuse", "refused", 1.1), ("drop", "dropped", 1.3), ("503", "503", 1.3))
+        if (fault, protocol) != ("503", "HTTPS")
     ]
     limits = [
         *failovers,

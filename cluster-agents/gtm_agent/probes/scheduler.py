@@ -197,7 +197,7 @@ class ProbeScheduler:
         before = self._endpoints.get(key)
         if before is None:
             return
-        up, reason, inconclusive_reason = self._checks.results(key).get(key.address, AddressHealth())
+        up, reason, inconclusive_reason, *_ = self._checks.results(key).get(key.address, AddressHealth())
         self._endpoints[key] = status = EndpointProbeStatus(up, "" if up else reason, inconclusive_reason)
         _log_transition(key, before.up, status)
         self._on_change(key.service)

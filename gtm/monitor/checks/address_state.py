@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Applies check results to the health of an address. It does no IO.
+"""Enters the results of targets into the table of checks, and reads their health from it. It does no IO.
 
 The addresses of a group are checked at different moments. A failure of all of them, such as the loss of the
 checker's own network, would therefore look like one failover after another. To prevent that, they fail
@@ -7,183 +7,197 @@ together and recover together.
 
 An address has two counts of failures: its own results, and the failures to connect that it shares with other
 checks. The larger one decides. They are never added, so no failure counts twice.
+
+Invariant: an address that has passed becomes unhealthy only after `fall` failures in a row, and at the latest
+after two more. It returns only after passes: `rise` in a row, or one fewer if its whole group returns.
 """
 
-from collections.abc import Iterable
-from dataclasses import dataclass
+from collections.abc import Hashable
+from dataclasses import dataclass, field
+from enum import IntEnum
+from functools import cache
+from typing import Generic, TypeVar
 
-from gtm.health.hysteresis import ProbeState, RiseFallThresholds, next_probe_state
+from gtm.health.hysteresis import ProbeState, ProbeTable, RiseFallThresholds, confirm
+from gtm.model.document.health_check import HealthCheck
 from gtm.model.ids import MonotonicTime
 from gtm.monitor.checks.shared_failure import FailureCount
 from gtm.monitor.checks.target import AddressHealth
 
 _MAX_EXTRA_CHECKS = 2
 """An address waits at most this many checks beyond `fall`, to see whether the others fail too."""
+_NEVER = float("-inf")
+
+Key = TypeVar("Key", bound=Hashable)
+
+
+class Grade(IntEnum):
+    FAILED = -1
+    EXPIRING = 0
+    """The address serves, but its certificate fails `tls.minValidity`."""
+    PASSED = 1
 
 
 @dataclass(slots=True, eq=False)
-class AddressState:
-    """The reported health of one address, and the results behind it."""
+class CheckedAddress(Generic[Key]):
+    """One check of one address: its key in the table, and the facts that explain its row."""
 
-    health: AddressHealth
-    confirmed_healthy: bool | None = None
-    """The health after rise and fall. It is None until the first pass, or until `fall` failures."""
-    contrary_streak: int = 0
-    """The number of consecutive results that contradict `confirmed_healthy`."""
+    row: tuple[str, Key]
+    check: HealthCheck
+    group: "dict[CheckedAddress[Key], None]"
+    """The addresses that fail and recover with this one, including itself."""
+    connect_streak: FailureCount = field(default_factory=FailureCount)
+    has_old_pass: bool = False
+    local_error: str = ""
+    is_proven: bool = False
+    doubted_until: MonotonicTime = _NEVER
     latest_failure_reason: str = ""
-    """The reason for the latest failed check."""
-    failure_streak_started_at: MonotonicTime = 0.0
-    """When the current streak of failures began."""
-    last_failed_at: MonotonicTime = float("-inf")
+    reported_failure_reason: str = ""
+    first_failed_at: MonotonicTime = 0.0
+    last_failed_at: MonotonicTime = _NEVER
+    last_passed_at: MonotonicTime = _NEVER
     passes_since_failure: int = 0
-    last_passed_at: MonotonicTime = float("-inf")
-    connect_streak: FailureCount | None = None
-    fails_only_min_validity: bool = False
-    """Whether it serves with a certificate that fails `tls.minValidity`, after rise and fall."""
-    min_validity_streak: int = 0
-    """The number of consecutive results that contradict `fails_only_min_validity`."""
 
-    @property
-    def shared_failures(self) -> int:
-        return self.connect_streak.count if self.connect_streak else 0
 
-    @property
-    def failures(self) -> int:
-        """The consecutive failures of an address that is not yet confirmed as unhealthy."""
-        return max(self.contrary_streak, self.shared_failures)
+@cache
+def _thresholds(rise: int, fall: int) -> RiseFallThresholds:
+    return RiseFallThresholds(rise=rise, fall=fall)
 
-    def confirm(self, *, healthy: bool) -> None:
-        self.confirmed_healthy = healthy
-        self.contrary_streak = 0
-        self.health = AddressHealth(
-            healthy, self.health.last_failure_reason if healthy else self.latest_failure_reason
+
+class TargetHealth(Generic[Key]):
+    """With `first_failure_counts`, an undecided address is unhealthy from its first failure to a pass."""
+
+    def __init__(self, *, first_failure_counts: bool) -> None:
+        self.table = ProbeTable[Key, Grade]()
+        self._first_failure_counts = first_failure_counts
+
+    def add(self, address: CheckedAddress[Key], saved: AddressHealth) -> None:
+        """Continue from a saved result. A provisional pass holds only until the first check."""
+        address.group[address] = None
+        address.latest_failure_reason = address.reported_failure_reason = saved.last_failure_reason
+        address.local_error, address.is_proven = saved.local_error, saved.is_proven
+        failure = Grade.EXPIRING if saved.fails_only_min_validity else Grade.FAILED
+        streak = min(saved.streak, max(address.check.rise, address.check.fall))
+        if saved.provisional and saved.healthy:
+            address.has_old_pass = True
+        elif saved.provisional:
+            self.table[address.row] = ProbeState(None, (failure,) * max(1, streak))
+        elif saved.healthy is not None:
+            grade, other = (Grade.PASSED, failure) if saved.healthy else (failure, Grade.PASSED)
+            self.table[address.row] = ProbeState(grade, (other,) * streak)
+
+    def remove(self, address: CheckedAddress[Key]) -> None:
+        del address.group[address]
+        self.table.pop(address.row, None)
+
+    def health(self, address: CheckedAddress[Key]) -> AddressHealth:
+        state = self.table[address.row]
+        grade = state.confirmed
+        if grade is None and self._first_failure_counts and state.contrary:
+            grade = max(state.contrary)
+        elif grade is None and self._first_failure_counts and _shared_failures(address):
+            grade = Grade.FAILED
+        elif grade is None and address.has_old_pass:
+            grade = Grade.PASSED
+        healthy = None if grade is None else grade is Grade.PASSED
+        if healthy is False:
+            address.reported_failure_reason = address.latest_failure_reason
+        return AddressHealth(
+            healthy,
+            address.reported_failure_reason,
+            address.local_error,
+            provisional=grade is not state.confirmed,
+            is_proven=address.is_proven,
+            fails_only_min_validity=grade is Grade.EXPIRING,
         )
 
+    def streak(self, address: CheckedAddress[Key]) -> int:
+        """Return the number of the address's own latest results that count towards a change of its health."""
+        state = self.table[address.row]
+        if state.up is not False:
+            return len(state.contrary)
+        return len(state.contrary) if Grade.PASSED in state.contrary[:1] else 0
 
-def apply_result(state: AddressState, failure_reason: str | None, thresholds: RiseFallThresholds) -> None:
-    """Apply one result to an address that is in no group."""
-    after = next_probe_state(
-        ProbeState(
-            state.confirmed_healthy,
-            (not state.confirmed_healthy if state.confirmed_healthy is not None else False,)
-            * state.contrary_streak,
-        ),
-        failure_reason is None,
-        thresholds,
-    )
-    state.confirmed_healthy, state.contrary_streak = after.up, len(after.contrary)
-    state.health = AddressHealth(
-        after.up, failure_reason if failure_reason and after.up is False else state.health.last_failure_reason
-    )
+    def is_about_to_fail(self, address: CheckedAddress[Key]) -> bool:
+        state = self.table[address.row]
+        return bool(state.contrary) and state.up is not False
 
+    def record(
+        self, address: CheckedAddress[Key], grade: Grade, reason: str, now: MonotonicTime
+    ) -> list[CheckedAddress[Key]]:
+        """Enter one result, and return the other addresses that changed with it."""
+        check, was_down = address.check, self.table[address.row].up is False
+        fall = check.fall if was_down else check.fall + _MAX_EXTRA_CHECKS
+        state = self.table.record(address.row, grade, _thresholds(check.rise, fall))
+        address.local_error = ""
+        if grade is Grade.PASSED:
+            address.passes_since_failure += 1
+            address.last_passed_at = now
+            return self._recover_group(address) if was_down and state.up else []
+        address.passes_since_failure, address.last_failed_at = 0, now
+        address.latest_failure_reason = reason
+        if len(state.contrary) == 1:
+            address.first_failed_at = now
+        return [] if was_down else self._fail_group(address)
 
-def apply_min_validity_result(
-    state: AddressState, thresholds: RiseFallThresholds, *, has_passed: bool, fails_only_min_validity: bool
-) -> None:
-    """Call this before the same result is applied to the health.
+    def record_shared_failure(self, address: CheckedAddress[Key], reason: str) -> list[CheckedAddress[Key]]:
+        """Call this when `connect_streak` has grown. Returns the other addresses that changed with it."""
+        if address.local_error:
+            return []
+        address.latest_failure_reason = reason
+        if _shared_failures(address) < address.check.fall:
+            return []
+        if self.table[address.row].up is False:
+            self._fail(address)
+            return []
+        return self._fail_group(address)
 
-    The mark moves traffic in the last resort, so it follows `rise` and `fall` too. After a renewal, it stays
-    until the address is healthy.
-    """
-    if state.fails_only_min_validity:
-        has_failed = not (has_passed or fails_only_min_validity)
-        state.min_validity_streak = state.min_validity_streak + 1 if has_failed else 0
-        changes = state.min_validity_streak >= thresholds.fall or bool(has_passed and state.health.healthy)
-    else:
-        state.min_validity_streak = state.min_validity_streak + 1 if fails_only_min_validity else 0
-        changes = state.min_validity_streak >= (thresholds.rise if state.confirmed_healthy is False else 1)
-    if changes:
-        state.fails_only_min_validity, state.min_validity_streak = not state.fails_only_min_validity, 0
+    def _failures(self, address: CheckedAddress[Key]) -> int:
+        return max(len(self.table[address.row].contrary), _shared_failures(address))
 
+    def _fail(self, address: CheckedAddress[Key]) -> None:
+        is_unreachable = _shared_failures(address) >= address.check.fall
+        self.table[address.row] = (
+            ProbeState(Grade.FAILED) if is_unreachable else confirm(self.table[address.row])
+        )
 
-def apply_group_result(
-    state: AddressState,
-    failure_reason: str | None,
-    thresholds: RiseFallThresholds,
-    failure_group_states: Iterable[AddressState],
-    now: float,
-) -> list[AddressState]:
-    """Apply one result to an address of a group, and return the other addresses that changed with it.
-
-    The first result decides the health at once. A first failure stays unconfirmed, so one pass undoes it.
-    """
-    if state.health.local_error:
-        state.health = state.health._replace(local_error="")
-    if failure_reason is None:
-        state.passes_since_failure += 1
-        state.last_passed_at = now
-        return _apply_pass(state, thresholds.rise, failure_group_states)
-    state.passes_since_failure = 0
-    state.latest_failure_reason, state.last_failed_at = failure_reason, now
-    if state.confirmed_healthy is False:
-        state.confirm(healthy=False)
+    def _fail_group(self, address: CheckedAddress[Key]) -> list[CheckedAddress[Key]]:
+        fall, is_down = address.check.fall, self.table[address.row].up is False
+        if not is_down and self._failures(address) < fall:
+            return []
+        others = [other for other in _others(address) if self.table[other.row].up is not False]
+        if all(self._failures(other) >= other.check.fall for other in others):
+            for each in others if is_down else (address, *others):
+                self._fail(each)
+            return others
+        has_own_failures = len(self.table[address.row].contrary) >= fall
+        since = address.first_failed_at if has_own_failures else address.connect_streak.first_failed_at
+        has_waited = self._failures(address) >= fall + _MAX_EXTRA_CHECKS
+        if not is_down and (has_waited or any(self._has_kept_passing(other, since) for other in others)):
+            self._fail(address)
         return []
-    if state.contrary_streak == 0:
-        state.failure_streak_started_at = now
-    state.contrary_streak += 1
-    if state.confirmed_healthy is None:
-        state.health = AddressHealth(False, failure_reason)
-    return _confirm_failure(state, thresholds.fall, failure_group_states)
+
+    def _has_kept_passing(self, address: CheckedAddress[Key], since: MonotonicTime) -> bool:
+        """A single pass after a failure may only have fallen between two bursts of a common failure."""
+        if _shared_failures(address) and address.last_passed_at <= since:
+            return False  # its own check is late, and would fail
+        is_steady = address.last_failed_at < since or address.passes_since_failure > 1
+        return is_steady and not self.table[address.row].contrary
+
+    def _recover_group(self, address: CheckedAddress[Key]) -> list[CheckedAddress[Key]]:
+        others = _others(address)
+        if any(self.table[other.row].up is not False for other in others):
+            return []
+        recovering = [other for other in others if self.streak(other) >= max(1, other.check.rise - 1)]
+        for other in recovering:
+            self.table[other.row] = confirm(self.table[other.row])
+        return recovering
 
 
-def apply_shared_failure(
-    state: AddressState, failure_reason: str, fall: int, failure_group_states: Iterable[AddressState]
-) -> list[AddressState]:
-    """Call this when `state.connect_streak` has grown. Returns the other addresses that changed with it.
-
-    An address that this process cannot check keeps its health, because no pass could bring it back.
-    """
-    state.latest_failure_reason = failure_reason
-    if state.shared_failures < fall or state.health.local_error:
-        return []
-    state.fails_only_min_validity, state.min_validity_streak = False, 0
-    if state.confirmed_healthy is False:
-        state.contrary_streak = 0
-        return []
-    return _confirm_failure(state, fall, failure_group_states)
+def _shared_failures(address: CheckedAddress[Key]) -> int:
+    """An address that this process cannot check takes none, because no pass could bring it back."""
+    return 0 if address.local_error else address.connect_streak.count
 
 
-def _confirm_failure(
-    state: AddressState, fall: int, failure_group_states: Iterable[AddressState]
-) -> list[AddressState]:
-    if state.failures < fall:
-        return []
-    others = [
-        other for other in failure_group_states if other is not state and other.confirmed_healthy is not False
-    ]
-    if all(other.failures >= fall for other in others):
-        for address in (state, *others):
-            address.confirm(healthy=False)
-        return others
-    since = state.failure_streak_started_at
-    if state.connect_streak and state.contrary_streak < fall:
-        since = state.connect_streak.first_failed_at
-    if any(_has_kept_passing(other, since) for other in others) or state.failures >= fall + _MAX_EXTRA_CHECKS:
-        state.confirm(healthy=False)
-    return []
-
-
-def _has_kept_passing(state: AddressState, since: MonotonicTime) -> bool:
-    """A single pass after a failure may only have fallen between two bursts of a common failure."""
-    if state.shared_failures and state.last_passed_at <= since:
-        return False  # its own check is late, and would fail
-    return not state.contrary_streak and (state.last_failed_at < since or state.passes_since_failure > 1)
-
-
-def _apply_pass(
-    state: AddressState, rise_threshold: int, failure_group_states: Iterable[AddressState]
-) -> list[AddressState]:
-    if state.confirmed_healthy is not False:
-        state.confirm(healthy=True)
-        return []
-    state.contrary_streak += 1
-    if state.contrary_streak < rise_threshold:
-        return []
-    others = [other for other in failure_group_states if other is not state]
-    is_first = all(other.confirmed_healthy is False for other in others)
-    recovering = (
-        [other for other in others if other.contrary_streak >= max(1, rise_threshold - 1)] if is_first else []
-    )
-    for address in (state, *recovering):
-        address.confirm(healthy=True)
-    return recovering
+def _others(address: CheckedAddress[Key]) -> list[CheckedAddress[Key]]:
+    return [other for other in address.group if other is not address and not other.local_error]

@@ -1,17 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
 """Starts the checks that are due, from one timer. Identical checks of an address share one request.
 
+The checks of an address are spread evenly over their interval, so that they stay below a site's rate limit.
+
 A process that is short of CPU starts its checks late, so that they do not pile up and stall its loop. Due
 checks wait in one queue for each address, port, interval and timeout, and the queues take turns. Every
-address therefore keeps getting attempts to connect, however late its single checks are.
+address therefore keeps getting attempts to connect, however late its single checks are. The queues with a
+check that is about to fail go first, with three quarters of the starts.
 """
 
 import asyncio
 import heapq
 import math
 from collections import deque
-from collections.abc import Callable, Hashable
+from collections.abc import Callable, Coroutine, Hashable
 from dataclasses import dataclass, field
+from functools import partial
 from random import SystemRandom
 from typing import Generic, NamedTuple, TypeVar
 
@@ -23,11 +27,15 @@ from gtm.monitor.checks.shared_failure import ConnectFailure
 from gtm.monitor.checks.target import CheckTarget, LocalCheckError
 
 _STARTS_PER_ITERATION = 16
+_URGENT_STARTS_PER_ITERATION = 12
 _TLS_COST = 4
 """A TLS check counts as this many starts."""
 _BATCHES_PER_INTERVAL = 100
 """Checks start in batches, because a process that wakes for each check runs with cold CPU caches."""
-_CHECKS_PER_PHASE = 8
+_ADDRESSES_PER_PHASE = 8
+_FIRST_CHECKS_PER_S = 500
+_MAX_FIRST_GAP_S = 0.2
+"""The first checks of an address are at most this far apart, because answers wait for them."""
 _TIMER_RESOLUTION_S = 0.001
 
 Subscriber = TypeVar("Subscriber", bound=Hashable)
@@ -53,11 +61,34 @@ class _Server(Generic[Subscriber]):
     queues: "dict[tuple[float, float], _Queue[Subscriber]]" = field(default_factory=dict)
 
 
+class SingleRequest(NamedTuple):
+    """A request whose time another policy has chosen. It takes its turn like a queue of checks."""
+
+    send: Callable[[], Coroutine[None, None, None]]
+    uses_tls: bool
+
+
 @dataclass(slots=True, eq=False)
 class _Queue(Generic[Subscriber]):
     server: _Server[Subscriber]
     due: "deque[SharedCheck[Subscriber]]" = field(default_factory=deque)
     check_count: int = 0
+    about_to_fail: "set[SharedCheck[Subscriber]]" = field(default_factory=set)
+
+
+@dataclass(slots=True, eq=False)
+class _Rota(Generic[Subscriber]):
+    """The checks of one address with one interval. Their starts divide the interval into equal parts."""
+
+    interval_s: float
+    checks: "list[SharedCheck[Subscriber]]" = field(default_factory=list)
+    phase: float | None = None
+    first_checks_end_at: float = -math.inf
+
+    def next_start(self, check: "SharedCheck[Subscriber]", earliest: float) -> float:
+        offset_s = ((self.phase or 0.0) + check.position / len(self.checks)) * self.interval_s
+        earliest = max(earliest, self.first_checks_end_at)
+        return earliest + (offset_s - earliest) % self.interval_s
 
 
 @dataclass(slots=True, eq=False)
@@ -69,7 +100,9 @@ class SharedCheck(Generic[Subscriber]):
     address: str
     checker: AddressChecker
     queue: _Queue[Subscriber]
-    due_at: float
+    rota: _Rota[Subscriber]
+    position: int
+    due_at: float = 0.0
     ended_at: float = -math.inf
     task: "asyncio.Task[None] | None" = None
     subscribers: dict[Subscriber, None] = field(default_factory=dict)
@@ -77,15 +110,23 @@ class SharedCheck(Generic[Subscriber]):
 
 
 class CheckRunner(Generic[Subscriber]):
-    """Runs checks as tasks of `group` while they have subscribers, and passes each outcome to `on_run`."""
+    """Runs checks as tasks of `group` while they have subscribers, and passes each outcome to `on_run`.
+
+    `on_run` returns whether the check is about to fail. `poll` returns the single requests that are due, and
+    is called at the time that `poll_at` last named.
+    """
 
     def __init__(
         self,
         resources: SharedCheckResources,
         group: asyncio.TaskGroup,
-        on_run: Callable[[SharedCheck[Subscriber], CheckRun], None],
+        on_run: Callable[[SharedCheck[Subscriber], CheckRun], bool],
         on_late: Callable[[], None],
+        poll: Callable[[], list[SingleRequest]],
+        first_check_within_s: float,
     ) -> None:
+        self._poll, self._poll_at = poll, 0.0
+        self._first_within_s = first_check_within_s
         self._lateness = LatenessMeter()
         self._resources = resources
         self._group = group
@@ -97,7 +138,10 @@ class CheckRunner(Generic[Subscriber]):
         self._batches: dict[float, dict[SharedCheck[Subscriber], None]] = {}
         self._batch_times: list[float] = []
         """A heap of the keys of `_batches`."""
-        self._turns = deque[_Queue[Subscriber]]()
+        self._rotas: dict[tuple[str, float], _Rota[Subscriber]] = {}
+        self._new_checks: dict[SharedCheck[Subscriber], None] = {}
+        self._turns = deque[_Queue[Subscriber] | SingleRequest]()
+        self._urgent_turns = deque[_Queue[Subscriber] | SingleRequest]()
         self._held_back: list[_Queue[Subscriber]] = []
         """The queues whose server has no room for another handshake."""
         self._first_phase = SystemRandom().random()
@@ -111,12 +155,16 @@ class CheckRunner(Generic[Subscriber]):
     def late_checks(self) -> LateChecks | None:
         return self._lateness.report(self._loop.time())
 
+    def poll_at(self, time: float) -> None:
+        if time < self._poll_at:
+            self._poll_at = time
+            self._wake.set()
+
     def subscribe(
         self,
         subscriber: Subscriber,
         target: CheckTarget,
         address: str,
-        first_delay_s: float,
         on_connection: Callable[[float], None],
     ) -> SharedCheck[Subscriber]:
         """`on_connection` gets the time of each TCP connection, and must depend only on address and port."""
@@ -126,9 +174,12 @@ class CheckRunner(Generic[Subscriber]):
             queue = server.queues.setdefault((target.check.interval, target.check.timeout), _Queue(server))
             queue.check_count += 1
             checker = AddressChecker(self._resources, target, address, on_connection, server.handshakes)
-            due_at = self._loop.time() + first_delay_s
-            check = self._checks[identity] = SharedCheck(identity, target, address, checker, queue, due_at)
-            self._schedule(check)
+            interval_s = target.check.interval
+            rota = self._rotas.setdefault((address, interval_s), _Rota(interval_s))
+            check = SharedCheck(identity, target, address, checker, queue, rota, len(rota.checks))
+            rota.checks.append(check)
+            self._checks[identity], self._new_checks[check] = check, None
+            self._wake.set()
         check.subscribers[subscriber] = None
         return check
 
@@ -137,7 +188,13 @@ class CheckRunner(Generic[Subscriber]):
         if check.subscribers:
             return
         del self._checks[check.identity]
+        self._new_checks.pop(check, None)
         self._batches.get(_batch_time(check), {}).pop(check, None)
+        check.queue.about_to_fail.discard(check)
+        if (last := check.rota.checks.pop()) is not check:
+            check.rota.checks[check.position], last.position = last, check.position
+        elif not check.rota.checks:
+            del self._rotas[check.address, check.rota.interval_s]
         check.queue.server.handshakes.leave(check.checker)
         if check.task:
             check.task.add_done_callback(lambda _: check.checker.close())
@@ -149,6 +206,28 @@ class CheckRunner(Generic[Subscriber]):
             del check.queue.server.queues[check.target.check.interval, check.target.check.timeout]
             if not check.queue.server.queues:
                 del self._servers[check.address, check.target.port]
+
+    def _schedule_first_checks(self, now: float) -> None:
+        """Spread each address's new checks over one timeout, or longer if the process has very many."""
+        by_rota: dict[_Rota[Subscriber], list[SharedCheck[Subscriber]]] = {}
+        for check in self._new_checks:
+            by_rota.setdefault(check.rota, []).append(check)
+        needed_s = len(self._new_checks) / _FIRST_CHECKS_PER_S
+        self._new_checks.clear()
+        # Few addresses get few phases, so that they share their wake-ups.
+        phases = math.ceil(len(self._rotas) / _ADDRESSES_PER_PHASE)
+        for number, (rota, checks) in enumerate(by_rota.items()):
+            if rota.phase is None:
+                rota.phase = self._first_phase * rota.interval_s + SystemRandom().randrange(phases) / phases
+            longest_s = min(rota.interval_s, self._first_within_s)
+            window_s = min(longest_s, max(needed_s, min(check.target.check.timeout for check in checks)))
+            gap_s = min(window_s / len(checks), _MAX_FIRST_GAP_S)
+            first_at = now + min(longest_s, needed_s) / len(checks) * number / len(by_rota)
+            if len(checks) == len(rota.checks):
+                rota.first_checks_end_at = first_at + gap_s * len(checks)
+            for index, check in enumerate(sorted(checks, key=partial(rota.next_start, earliest=now))):
+                check.due_at = first_at + index * gap_s
+                self._schedule(check)
 
     def _schedule(self, check: SharedCheck[Subscriber]) -> None:
         batch_at = _batch_time(check)
@@ -163,12 +242,16 @@ class CheckRunner(Generic[Subscriber]):
         while True:
             now = self._loop.time()
             self._queue_due_checks(now)
-            self._start_some(now)
-            if self._turns:
+            budget = _STARTS_PER_ITERATION
+            if self._urgent_turns:
+                budget -= _URGENT_STARTS_PER_ITERATION
+                self._start_some(self._urgent_turns, _URGENT_STARTS_PER_ITERATION, now)
+            self._start_some(self._turns, budget, now)
+            if self._turns or self._urgent_turns:
                 # A start is cheap and its work comes a round trip later, so an idle loop proves no capacity.
                 await asyncio.sleep(_TIMER_RESOLUTION_S)
                 continue
-            wake_at = self._batch_times[0] if self._batch_times else now + 3600
+            wake_at = min(self._poll_at, self._batch_times[0] if self._batch_times else now + 3600)
             if self._held_back:
                 wake_at = min(wake_at, now + HUNG_S / 10)
             self._wake.clear()
@@ -179,28 +262,40 @@ class CheckRunner(Generic[Subscriber]):
                 timer.cancel()
 
     def _queue_due_checks(self, now: float) -> None:
-        self._turns += self._held_back
+        if self._poll_at <= now + _TIMER_RESOLUTION_S:
+            self._poll_at = math.inf
+            self._turns += self._poll()
+        if self._new_checks:
+            self._schedule_first_checks(now)
+        for queue in self._held_back:
+            self._line_up(queue)
         self._held_back.clear()
         while self._batch_times and self._batch_times[0] <= now + _TIMER_RESOLUTION_S:
             for check in self._batches.pop(heapq.heappop(self._batch_times)):
                 if not check.queue.due:
-                    self._turns.append(check.queue)
+                    self._line_up(check.queue)
                 check.queue.due.append(check)
 
-    def _start_some(self, now: float) -> None:
-        budget = _STARTS_PER_ITERATION
-        while self._turns and budget > 0:
-            queue = self._turns.popleft()
-            if queue.due[0].checker.uses_tls and not queue.server.handshakes.has_room(now):
-                self._held_back.append(queue)
+    def _line_up(self, queue: _Queue[Subscriber]) -> None:
+        (self._urgent_turns if queue.about_to_fail else self._turns).append(queue)
+
+    def _start_some(self, turns: deque[_Queue[Subscriber] | SingleRequest], budget: int, now: float) -> None:
+        while turns and budget > 0:
+            turn = turns.popleft()
+            if isinstance(turn, SingleRequest):
+                budget -= _TLS_COST if turn.uses_tls else 1
+                self._group.create_task(turn.send())
                 continue
-            check = queue.due.popleft()
-            if queue.due:
-                self._turns.append(queue)
+            if turn.due[0].checker.uses_tls and not turn.server.handshakes.has_room(now):
+                self._held_back.append(turn)
+                continue
+            check = turn.due.popleft()
+            if turn.due:
+                self._line_up(turn)
             if check.subscribers:
                 budget -= _TLS_COST if check.checker.uses_tls else 1
                 if check.checker.uses_tls:
-                    queue.server.handshakes.enter(check.checker, now)
+                    turn.server.handshakes.enter(check.checker, now)
                 check.task = self._group.create_task(self._run(check))
 
     async def _run(self, check: SharedCheck[Subscriber]) -> None:
@@ -225,24 +320,22 @@ class CheckRunner(Generic[Subscriber]):
         check.queue.server.handshakes.leave(checker)
         if self._held_back:
             self._wake.set()
-        check.task, check.ended_at = None, self._loop.time()
-        interval_s = settings.interval
-        check.due_at += interval_s if check.last_run else self._second_check_delay_s(check.due_at, interval_s)
-        # Skip the intervals that were missed entirely. The phase stays, so checks stay spread out.
-        check.due_at += max(0.0, (check.ended_at - check.due_at) // interval_s) * interval_s
-        check.last_run = run
-        if check.subscribers:
-            self._schedule(check)
-            self._on_run(check, run)
-
-    def _second_check_delay_s(self, first_check_at: float, interval_s: float) -> float:
-        """Move to a random phase, 0.1 to 1.1 intervals later, which spreads all later checks.
-
-        Few checks get few phases, so that they too share their wake-ups.
-        """
-        phases = max(1, math.ceil(len(self._checks) / _CHECKS_PER_PHASE))
-        phase = self._first_phase + SystemRandom().randrange(phases) / phases
-        return interval_s * (0.1 + (phase - first_check_at / interval_s) % 1)
+        check.task, check.ended_at, check.last_run = None, self._loop.time(), run
+        if not check.subscribers:
+            return
+        is_about_to_fail = self._on_run(check, run)
+        if not check.subscribers:
+            return
+        # The intervals that were missed entirely are skipped.
+        earliest = max(started_at + settings.interval / 10, check.ended_at - settings.interval)
+        check.due_at = check.rota.next_start(check, earliest)
+        if is_about_to_fail:
+            # A late check must not catch up, or a short outage would reach `fall`.
+            check.due_at = max(check.due_at, started_at + settings.interval)
+            check.queue.about_to_fail.add(check)
+        else:
+            check.queue.about_to_fail.discard(check)
+        self._schedule(check)
 
 
 def _batch_time(check: SharedCheck[Subscriber]) -> float:

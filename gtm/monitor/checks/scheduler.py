@@ -2,55 +2,39 @@
 """Keeps the health of each address of each target, from its own results and from shared failures."""
 
 import asyncio
-from collections.abc import Callable, Container, Hashable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
-from functools import cache, partial
+from functools import partial
 from types import TracebackType
-from typing import Generic, Literal, Self, TypeVar
+from typing import Generic, Literal, Self
 
 import structlog
 
-from gtm.health.hysteresis import RiseFallThresholds
-from gtm.health.ingress_rule import classify_response
 from gtm.model.syntax.ip_prefix import is_address
-from gtm.model.vote import LateChecks, Reply
-from gtm.monitor.checks.address_state import (
-    AddressState,
-    apply_group_result,
-    apply_min_validity_result,
-    apply_result,
-    apply_shared_failure,
-)
-from gtm.monitor.checks.checker import USER_AGENT, HttpResult, SharedCheckResources, timeout_reason
+from gtm.model.vote import LateChecks
+from gtm.monitor.checks.address_state import CheckedAddress, Grade, Key, TargetHealth
+from gtm.monitor.checks.checker import USER_AGENT, SharedCheckResources, timeout_reason
 from gtm.monitor.checks.resolver import BlockingHostLookup, HostResolution, Resolver
-from gtm.monitor.checks.runner import CheckRun, CheckRunner, SharedCheck
+from gtm.monitor.checks.runner import CheckRun, CheckRunner, SharedCheck, SingleRequest
 from gtm.monitor.checks.settings import CheckSettings
 from gtm.monitor.checks.shared_failure import ConnectFailure, ConnectHistory
 from gtm.monitor.checks.target import UNRESOLVED, AddressHealth, CheckTarget
 
 _log = structlog.get_logger()
 
-_FIRST_CHECKS_PER_S = 500
 _LOG_EVERY_S = 60.0
 _DOUBT_S = 600.0
 """A doubtful pass counts for this long, so that a page that is cached only sometimes proves nothing."""
 
-Key = TypeVar("Key", bound=Hashable)
 CheckOutcomeLabel = Literal["passed", "failed", "local_error"]
-
-
-@dataclass(slots=True, eq=False)
-class _ScheduledAddress(AddressState, Generic[Key]):
-    shared_check: "SharedCheck[tuple[Key, _ScheduledAddress[Key]]] | None" = None
-    is_proven: bool = False
-    doubted_until: float = float("-inf")
 
 
 @dataclass(slots=True)
 class _Target(Generic[Key]):
     spec: CheckTarget
-    state_by_address: dict[str, _ScheduledAddress[Key]]
-    first_delay_s: float = 0.0
+    addresses: dict[str, CheckedAddress[Key]] = field(default_factory=dict)
+    results: dict[str, AddressHealth] = field(default_factory=dict)
+    """The health of `addresses` as last reported. Without addresses, it has one entry, under `UNRESOLVED`."""
 
 
 @dataclass(slots=True)
@@ -60,20 +44,15 @@ class _WatchedHost(Generic[Key]):
     resolution: HostResolution | None = None
 
 
-@cache
-def _thresholds(rise: int, fall: int) -> RiseFallThresholds:
-    return RiseFallThresholds(rise=rise, fall=fall)
-
-
 class CheckScheduler(Generic[Key]):
     """Checks every address of every target. Use it as an async context manager, or run `run` as a task.
 
     It calls `on_change(key)` on the event loop as soon as `results(key)` changes, but never from `update`.
     `on_outcome` is called after every single check, and `on_late` before a late one, for metrics. The first
-    checks of new targets start at 500 per second, or within `first_check_within_s` if that is sooner.
+    checks of new targets start within their timeout or at 500 per second, or within `first_check_within_s`.
 
-    With `failure_group_of`, the rules of `apply_group_result` apply to the targets that it maps to the same
-    value.
+    The targets that `failure_group_of` maps to the same value fail and recover together, and their first
+    failure counts provisionally.
     """
 
     def __init__(
@@ -90,25 +69,30 @@ class CheckScheduler(Generic[Key]):
     ) -> None:
         self._on_late = on_late
         self._group_of = failure_group_of
-        self._keys_by_group: dict[Hashable, list[Key]] = {}
+        self._groups: dict[Hashable, dict[CheckedAddress[Key], None]] = {}
+        self._health = TargetHealth[Key](first_failure_counts=failure_group_of is not None)
+        self.poll: Callable[[], list[SingleRequest]] = list
+        """Returns the other requests that are due, at the start and after each `poll_in`."""
         self._on_change = on_change
         self._on_outcome = on_outcome
         self._first_within_s = first_check_within_s
         self._checker = SharedCheckResources(access_settings, user_agent)
         self._resolver = Resolver(lookup)
         self._task_group = asyncio.TaskGroup()
-        self._runner: CheckRunner[tuple[Key, _ScheduledAddress[Key]]] | None = None
-        self._connect_histories: dict[
-            tuple[str, int], ConnectHistory[tuple[Key, _ScheduledAddress[Key]]]
-        ] = {}
+        self._runner: CheckRunner[CheckedAddress[Key]] | None = None
+        self._shared_checks: dict[CheckedAddress[Key], SharedCheck[CheckedAddress[Key]]] = {}
+        self._connect_histories: dict[tuple[str, int], ConnectHistory[CheckedAddress[Key]]] = {}
         self._targets: dict[Key, _Target[Key]] = {}
         self._watched_hosts: dict[str, _WatchedHost[Key]] = {}
         self._next_log_at_by_error: dict[str, float] = {}
 
     async def __aenter__(self) -> Self:
         await self._task_group.__aenter__()
-        self._runner = CheckRunner(self._checker, self._task_group, self._on_run, self._on_late)
-        self._start(list(self._targets))
+        self._runner = CheckRunner(
+            self._checker, self._task_group, self._on_run, self._on_late, self.poll, self._first_within_s
+        )
+        for key in self._targets:
+            self._start(key)
         return self
 
     async def __aexit__(
@@ -134,8 +118,12 @@ class CheckScheduler(Generic[Key]):
         return self._checker
 
     def late_checks(self) -> LateChecks | None:
-        """Return the interval that would fit, while checks keep starting late."""
+        """Return how late the checks are, while they keep starting late."""
         return self._runner.late_checks() if self._runner else None
+
+    def poll_in(self, delay_s: float) -> None:
+        if self._runner:
+            self._runner.poll_at(asyncio.get_running_loop().time() + delay_s)
 
     async def run(self) -> None:
         """Check until cancelled. `update` may be called before."""
@@ -159,51 +147,26 @@ class CheckScheduler(Generic[Key]):
         targets: Mapping[Key, CheckTarget],
         removed_keys: Iterable[Key],
         saved_health: Mapping[Key, Mapping[str, AddressHealth]] | None = None,
-        saved_min_validity_failures: Container[tuple[Key, str]] = (),
     ) -> None:
         """Like `update`, but it leaves the targets alone that neither of the first two arguments names."""
         for key in removed_keys:
             if key in self._targets:
-                self._stop(key)
-                del self._targets[key]
-                if self._group_of is not None:
-                    group = self._group_of(key)
-                    self._keys_by_group[group].remove(key)
-                    if not self._keys_by_group[group]:
-                        del self._keys_by_group[group]
-        changed = []
+                self._remove(key)
         for key, spec in targets.items():
             target = self._targets.get(key)
             if target is None:
                 saved = saved_health.get(key, {}) if saved_health else {}
-                state_by_address = {address: self._restore(health) for address, health in saved.items()}
-                for address, state in state_by_address.items():
-                    state.fails_only_min_validity = (key, address) in saved_min_validity_failures
-                if self._group_of is not None:
-                    self._keys_by_group.setdefault(self._group_of(key), []).append(key)
             elif target.spec is spec or target.spec == spec:
                 continue
             else:
-                old_addresses = target.state_by_address if target.spec.host == spec.host else {}
-                state_by_address = {
-                    address: _ScheduledAddress(
-                        old.health,
-                        old.confirmed_healthy,
-                        fails_only_min_validity=old.fails_only_min_validity,
-                        is_proven=old.is_proven,
-                    )
-                    for address, old in old_addresses.items()
-                }
-                self._stop(key)
+                kept = target.results if target.spec.host == spec.host else {}
+                saved = {address: health._replace(local_error="") for address, health in kept.items()}
+                self._remove(key)
             if is_address(spec.host):
-                state_by_address = {
-                    spec.host: state_by_address.get(spec.host) or _ScheduledAddress(AddressHealth())
-                }
-            self._targets[key] = _Target(
-                spec, state_by_address or {UNRESOLVED: _ScheduledAddress(AddressHealth())}
-            )
-            changed.append(key)
-        self._start(changed)
+                saved = {spec.host: saved.get(spec.host, AddressHealth())}
+            self._targets[key] = _Target(spec)
+            self._set_addresses(key, saved or {UNRESOLVED: AddressHealth()})
+            self._start(key)
         self._drop_unused_names()
 
     def results(self, key: Key) -> dict[str, AddressHealth]:
@@ -213,82 +176,96 @@ class CheckScheduler(Generic[Key]):
         exist, and undecided while the resolver has not answered.
         """
         target = self._targets.get(key)
-        return {address: state.health for address, state in target.state_by_address.items()} if target else {}
+        return dict(target.results) if target else {}
 
-    def unconfirmed(self, key: Key) -> set[str]:
-        """Return the addresses of a target that have neither passed a check nor failed `fall` of them."""
-        addresses = self._targets[key].state_by_address if key in self._targets else {}
-        return {address for address, state in addresses.items() if state.confirmed_healthy is None}
+    def streaks(self, key: Key) -> dict[str, int]:
+        """Return the `AddressHealth.streak` to save for each address of a target."""
+        addresses = self._targets[key].addresses if key in self._targets else {}
+        return {address: self._health.streak(checked) for address, checked in addresses.items()}
 
-    def proven(self, key: Key) -> set[str]:
-        """Return the addresses of a load balancer whose recent passes all were a 2xx without `Age`."""
-        addresses = self._targets[key].state_by_address if key in self._targets else {}
-        return {address for address, state in addresses.items() if state.is_proven}
+    def first_check_timeouts(self) -> Iterable[float]:
+        """Return the timeout of each check that has neither a result nor an error."""
+        return (
+            target.spec.check.timeout
+            for target in self._targets.values()
+            for health in target.results.values()
+            if not health.local_error and (health.healthy is None or (health.healthy and health.provisional))
+        )
 
-    def fails_only_min_validity(self, key: Key, address: str) -> bool:
-        """Return whether an address is unhealthy only because its certificate expires soon."""
-        state = self._targets[key].state_by_address[address]
-        return state.fails_only_min_validity and state.health.healthy is False
+    def _set_addresses(self, key: Key, health_by_address: Mapping[str, AddressHealth]) -> None:
+        """Switch to these addresses. Those that are new start from the given health."""
+        target = self._targets[key]
+        for address in target.addresses.keys() - health_by_address.keys():
+            checked = target.addresses.pop(address)
+            self._stop_address(checked)
+            self._health.remove(checked)
+            if self._group_of and not checked.group:
+                del self._groups[self._group_of(key)]
+        target.results = dict(health_by_address)
+        for address, health in health_by_address.items():
+            if address != UNRESOLVED and address not in target.addresses:
+                group = self._groups.setdefault(self._group_of(key), {}) if self._group_of else {}
+                target.addresses[address] = CheckedAddress((address, key), target.spec.check, group)
+                self._health.add(target.addresses[address], health)
+        target.results |= {address: self._health.health(each) for address, each in target.addresses.items()}
 
-    def _restore(self, health: AddressHealth) -> _ScheduledAddress[Key]:
-        """In a group, a saved pass holds only until the first check, because it may be very old."""
-        is_unconfirmed = health.healthy and self._group_of is not None
-        return _ScheduledAddress(health, None if is_unconfirmed else health.healthy)
+    def _start(self, key: Key) -> None:
+        self._start_addresses(key)
+        host = self._targets[key].spec.host
+        if is_address(host) or self._runner is None:
+            return
+        if host not in self._watched_hosts:
+            watch = self._resolver.watch(host, partial(self._on_resolution, host), self.results(key))
+            self._watched_hosts[host] = _WatchedHost(
+                self._task_group.create_task(watch, name=f"resolve {host}")
+            )
+        self._watched_hosts[host].target_keys.add(key)
+        if self._watched_hosts[host].resolution is not None:
+            asyncio.get_running_loop().call_soon(self._follow_name, key)
 
-    def _start(self, target_keys: list[Key]) -> None:
-        window_s = min(len(target_keys) / _FIRST_CHECKS_PER_S, self._first_within_s)
-        for index, key in enumerate(target_keys):
-            target = self._targets[key]
-            target.first_delay_s = min(window_s, target.spec.check.interval) * index / len(target_keys)
-            self._start_addresses(key, target)
-            host = target.spec.host
-            if is_address(host) or self._runner is None:
-                continue
-            if host not in self._watched_hosts:
-                watch = self._resolver.watch(host, partial(self._on_resolution, host), self.results(key))
-                self._watched_hosts[host] = _WatchedHost(
-                    self._task_group.create_task(watch, name=f"resolve {host}")
-                )
-            self._watched_hosts[host].target_keys.add(key)
-            if self._watched_hosts[host].resolution is not None:
-                asyncio.get_running_loop().call_soon(self._follow_name, key)
-
-    def _start_addresses(self, key: Key, target: _Target[Key]) -> None:
-        spec = target.spec
-        for address, state in target.state_by_address.items():
-            if state.shared_check or address == UNRESOLVED:
+    def _start_addresses(self, key: Key) -> None:
+        spec = self._targets[key].spec
+        for address, checked in self._targets[key].addresses.items():
+            if self._runner is None or checked in self._shared_checks:
                 continue
             history = self._connect_histories.setdefault((address, spec.port), ConnectHistory())
-            state.connect_streak = history.join((key, state), spec.check.interval, spec.check.timeout)
-            if self._runner:
-                state.shared_check = self._runner.subscribe(
-                    (key, state), spec, address, target.first_delay_s, history.record_connection
-                )
-                if last_run := state.shared_check.last_run:
-                    self._task_group.create_task(self._catch_up(key, state, last_run))
+            checked.connect_streak = streak = history.join(checked, spec.check.interval, spec.check.timeout)
+            check = self._runner.subscribe(checked, spec, address, history.record_connection)
+            self._shared_checks[checked] = check
+            if check.last_run or streak.count:
+                self._task_group.create_task(self._catch_up(checked, history, check.last_run))
 
-    async def _catch_up(self, key: Key, state: _ScheduledAddress[Key], last_run: CheckRun) -> None:
-        """A target that joins a running check starts from its latest result, and causes no request."""
-        if state.shared_check and state.shared_check.last_run is last_run:
-            self._apply_run(key, state, last_run, asyncio.get_running_loop().time())
+    async def _catch_up(
+        self,
+        checked: CheckedAddress[Key],
+        history: ConnectHistory[CheckedAddress[Key]],
+        last_run: CheckRun | None,
+    ) -> None:
+        """A new target starts from the failures to connect, and from the latest result of the same check."""
+        if checked.connect_streak.count and checked in self._shared_checks and history.last_failure:
+            self._share_failure(checked, history.last_failure)
+        if last_run and checked in self._shared_checks and self._shared_checks[checked].last_run is last_run:
+            self._apply_run(checked, last_run, asyncio.get_running_loop().time())
 
-    def _stop_address(self, key: Key, address: str, state: _ScheduledAddress[Key]) -> None:
-        if state.shared_check and self._runner:
-            self._runner.unsubscribe((key, state), state.shared_check)
-        if state.connect_streak:
-            spec = self._targets[key].spec
-            server = address, spec.port
-            self._connect_histories[server].leave((key, state), spec.check.interval, spec.check.timeout)
+    def _stop_address(self, checked: CheckedAddress[Key]) -> None:
+        if self._runner and (check := self._shared_checks.pop(checked, None)):
+            self._runner.unsubscribe(checked, check)
+            server = check.address, check.target.port
+            self._connect_histories[server].leave(checked, checked.check.interval, checked.check.timeout)
             if not self._connect_histories[server].streaks:
                 del self._connect_histories[server]
-        state.shared_check = state.connect_streak = None
 
     def _stop(self, key: Key) -> None:
         target = self._targets[key]
-        for address, state in target.state_by_address.items():
-            self._stop_address(key, address, state)
+        for checked in target.addresses.values():
+            self._stop_address(checked)
         if watched_host := self._watched_hosts.get(target.spec.host):
             watched_host.target_keys.discard(key)
+
+    def _remove(self, key: Key) -> None:
+        self._stop(key)
+        self._set_addresses(key, {})
+        del self._targets[key]
 
     def _drop_unused_names(self) -> None:
         for host in [host for host, name in self._watched_hosts.items() if not name.target_keys]:
@@ -310,127 +287,68 @@ class CheckScheduler(Generic[Key]):
         if target is None or watched_host is None or watched_host.resolution is None:
             return
         before = self.results(key)
-        old = target.state_by_address
         addresses, error = watched_host.resolution
         if addresses:
             # A name that moves between addresses while it is down must not look healthy after each move.
             down = [health for health in before.values() if health.healthy is False]
-            initial_health = (
-                AddressHealth(False, down[0].last_failure_reason)
-                if len(down) == len(before)
-                else AddressHealth()
-            )
-            target.state_by_address = {
-                address: old.get(address) or self._restore(initial_health) for address in addresses
-            }
+            is_down = len(down) == len(before)
+            initial = AddressHealth(False, down[0].last_failure_reason) if is_down else AddressHealth()
+            self._set_addresses(key, dict.fromkeys(addresses, initial))
         elif not error:
-            target.state_by_address = {UNRESOLVED: self._restore(AddressHealth(False, "host name not found"))}
-        elif state := old.get(UNRESOLVED):
-            state.health = state.health._replace(local_error=error)
-        for address, state in old.items():
-            if address not in target.state_by_address:
-                self._stop_address(key, address, state)
-        self._start_addresses(key, target)
-        if self.results(key) != before:
+            self._set_addresses(key, {UNRESOLVED: AddressHealth(False, "host name not found")})
+        elif UNRESOLVED in before:
+            target.results[UNRESOLVED] = before[UNRESOLVED]._replace(local_error=error)
+        self._start_addresses(key)
+        if target.results != before:
             self._on_change(key)
 
-    def _on_run(self, check: SharedCheck[tuple[Key, _ScheduledAddress[Key]]], run: CheckRun) -> None:
+    def _on_run(self, check: SharedCheck[CheckedAddress[Key]], run: CheckRun) -> bool:
         now = asyncio.get_running_loop().time()
         if run.local_error:
             self._log_local_error(run.local_error, check.address)
         self._on_outcome("local_error" if run.local_error else "failed" if run.failure_reason else "passed")
-        for key, state in list(check.subscribers):
-            if state.shared_check:  # `on_change` may remove targets
-                self._apply_run(key, state, run, now)
-        if run.connect_failure:
-            self._share_failure(check.address, check.target.port, run.connect_failure, now)
+        for checked in list(check.subscribers):
+            if checked in self._shared_checks:  # `on_change` may remove targets
+                self._apply_run(checked, run, now)
+        history = self._connect_histories.get((check.address, check.target.port))
+        if history and run.connect_failure:
+            streaks = history.record_failure(run.connect_failure, now)
+            for checked in [member for streak in streaks for member in streak.members]:
+                if checked in self._shared_checks:
+                    self._share_failure(checked, run.connect_failure)
+        return bool(run.failure_reason) and any(map(self._health.is_about_to_fail, check.subscribers))
 
-    def _apply_run(self, key: Key, state: _ScheduledAddress[Key], run: CheckRun, now: float) -> None:
+    def _apply_run(self, checked: CheckedAddress[Key], run: CheckRun, now: float) -> None:
+        address, key = checked.row
+        target, others = self._targets[key], []
         if run.local_error:
-            before, state.health = state.health, state.health._replace(local_error=run.local_error)
-            state.is_proven = False
-            if state.health != before:
-                self._on_change(key)
+            checked.local_error, checked.is_proven = run.local_error, False
+        elif run.failure_reason is not None:
+            grade = Grade.EXPIRING if run.fails_only_min_validity else Grade.FAILED
+            others = self._health.record(checked, grade, run.failure_reason, now)
         # Stalls extend the timeout. That must not bring back an address that is too slow.
-        elif run.failure_reason or not run.exceeded_timeout or state.health.healthy is not False:
-            self._record_result(
-                key,
-                state,
-                run.failure_reason,
-                now,
-                run.response,
-                fails_only_min_validity=run.fails_only_min_validity,
-            )
+        elif not run.exceeded_timeout or target.results[address].healthy is not False:
+            if target.spec.is_load_balancer and run.response and run.response.status:
+                if not 200 <= run.response.status < 300 or b"age" in run.response.header_names:
+                    checked.doubted_until = now + _DOUBT_S
+                checked.is_proven = now >= checked.doubted_until
+            others = self._health.record(checked, Grade.PASSED, "", now)
+        self._report(checked, *others)
 
-    def _share_failure(self, address: str, port: int, failure: ConnectFailure, now: float) -> None:
-        history = self._connect_histories.get((address, port))
-        changed: dict[Key, None] = {}
-        for streak in history.record_failure(failure, now) if history else ():
-            for key, state in streak.members:
-                check, before = (
-                    self._targets[key].spec.check,
-                    (state.health, state.fails_only_min_validity, state.confirmed_healthy),
-                )
-                reason = failure.reason if failure.timeout_s is None else timeout_reason(check)
-                keys = self._keys_by_group[self._group_of(key)] if self._group_of else []
-                if apply_shared_failure(state, reason, check.fall, self._checkable_addresses(keys)):
-                    changed |= dict.fromkeys(keys)
-                elif (state.health, state.fails_only_min_validity, state.confirmed_healthy) != before:
-                    changed[key] = None
+    def _share_failure(self, checked: CheckedAddress[Key], failure: ConnectFailure) -> None:
+        reason = failure.reason if failure.timeout_s is None else timeout_reason(checked.check)
+        self._report(checked, *self._health.record_shared_failure(checked, reason))
+
+    def _report(self, *addresses: CheckedAddress[Key]) -> None:
+        """Update all results before the first call, so that a group never appears half failed."""
+        changed = {}
+        for checked in addresses:
+            address, key = checked.row
+            results, health = self._targets[key].results, self._health.health(checked)
+            if results[address] != health:
+                results[address] = changed[key] = health
         for key in changed:
             self._on_change(key)
-
-    def _record_result(
-        self,
-        key: Key,
-        state: _ScheduledAddress[Key],
-        failure_reason: str | None,
-        now: float,
-        response: HttpResult | None = None,
-        *,
-        fails_only_min_validity: bool = False,
-    ) -> None:
-        check = self._targets[key].spec.check
-        thresholds = _thresholds(check.rise, check.fall)
-        before = (state.health, state.fails_only_min_validity, state.confirmed_healthy, state.is_proven)
-        if (
-            self._targets[key].spec.is_load_balancer
-            and failure_reason is None
-            and response
-            and response.status
-        ):
-            reply = classify_response(response.status, has_age_header=b"age" in response.header_names)
-            if reply is not Reply.SUCCESS:
-                state.doubted_until = now + _DOUBT_S
-            state.is_proven = now >= state.doubted_until
-        if fails_only_min_validity or state.fails_only_min_validity or state.min_validity_streak:
-            apply_min_validity_result(
-                state,
-                thresholds,
-                has_passed=failure_reason is None,
-                fails_only_min_validity=fails_only_min_validity,
-            )
-        changed = []
-        if self._group_of is None:
-            apply_result(state, failure_reason, thresholds)
-        else:
-            keys = self._keys_by_group[self._group_of(key)]
-            if apply_group_result(state, failure_reason, thresholds, self._checkable_addresses(keys), now):
-                changed = keys
-        if (
-            not changed
-            and (state.health, state.fails_only_min_validity, state.confirmed_healthy, state.is_proven)
-            != before
-        ):
-            changed = [key]
-        for changed_key in changed:
-            self._on_change(changed_key)
-
-    def _checkable_addresses(self, target_keys: list[Key]) -> Iterator[_ScheduledAddress[Key]]:
-        for key in target_keys:
-            for address, state in self._targets[key].state_by_address.items():
-                if address != UNRESOLVED and not state.health.local_error:
-                    yield state
 
     def _log_local_error(self, error: str, host: str) -> None:
         """Log each kind of error once a minute, because it may affect thousands of addresses."""

@@ -44,6 +44,7 @@ class ConnectHistory(Generic[Member]):
 
     def __init__(self) -> None:
         self.streaks: dict[tuple[float, float], ConnectStreak[Member]] = {}
+        self.last_failure: ConnectFailure | None = None
         self._connected_at = float("-inf")
 
     def join(self, member: Member, interval_s: float, timeout_s: float) -> ConnectStreak[Member]:
@@ -66,6 +67,7 @@ class ConnectHistory(Generic[Member]):
         """Return the streaks that the failure has made longer."""
         if failure.started_at <= self._connected_at:
             return []
+        self.last_failure = failure
         longer = [streak for streak in self.streaks.values() if _extends(streak, failure)]
         for streak in longer:
             if not streak.count:

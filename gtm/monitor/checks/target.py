@@ -29,7 +29,7 @@ class CheckTarget:
     sidecar_tls: Callable[[], ssl.SSLContext] | None = None
     """For a target behind a sidecar, the context to use if the sidecar rejects plaintext."""
     is_load_balancer: bool = False
-    """Whether the target can respond without its backends. See `CheckScheduler.proven`."""
+    """Whether the target can respond without its backends. See `AddressHealth.is_proven`."""
     rejection: str = ""
     """Why this process must not run the check, if it must not."""
 
@@ -45,6 +45,14 @@ class AddressHealth(NamedTuple):
     healthy: bool | None = None
     last_failure_reason: str = ""
     local_error: str = ""
+    provisional: bool = False
+    """Whether `healthy` rests on an old saved pass, or on fewer than `fall` first failures."""
+    is_proven: bool = False
+    """Whether a load balancer's recent passes all were a 2xx without `Age`."""
+    fails_only_min_validity: bool = False
+    """Whether it is unhealthy only because its certificate expires soon."""
+    streak: int = 0
+    """In a saved result, the number of results in a row that count towards a change of `healthy`."""
 
 
 class CheckFailedError(GtmError):

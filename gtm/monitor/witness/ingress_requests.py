@@ -1,11 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """Sends the requests that an `IngressMonitor` asks for, and passes their outcomes back to it."""
 
-import asyncio
-import math
 from collections.abc import Callable
-from contextlib import suppress
 from functools import partial
+from typing import Any
 
 import structlog
 from pydantic import ValidationError
@@ -14,8 +12,9 @@ from gtm.health.ingress_rule import RESPONSES, classify_response
 from gtm.health.ingress_schedule import HOSTS_PER_TURN, IngressRequest
 from gtm.model.document.health_check import HealthCheck, HealthCheckTls
 from gtm.model.vote import Reply
-from gtm.monitor.checks.checker import HttpRequester, HttpResult, SharedCheckResources
-from gtm.monitor.checks.scheduler import CheckOutcomeLabel
+from gtm.monitor.checks.checker import HttpRequester, HttpResult
+from gtm.monitor.checks.runner import SingleRequest
+from gtm.monitor.checks.scheduler import CheckOutcomeLabel, CheckScheduler
 from gtm.monitor.checks.target import CheckTarget, LocalCheckError
 from gtm.monitor.witness.ingress_monitor import IngressMonitor
 from gtm.monitor.witness.ingress_results import Outcome
@@ -26,8 +25,6 @@ TIMEOUT_S = 10.0
 """A slow page must not move traffic. The TCP check notices an unreachable address much sooner."""
 _PASSES_PER_INTERVAL = 100
 """Requests start in batches, because a process that wakes for each one runs with cold CPU caches."""
-_STARTS_PER_ITERATION = 16
-"""A process that is short of CPU starts its requests late, so that they do not stall its loop."""
 
 
 def outcome_of(result: HttpResult, elapsed_s: float) -> Outcome:
@@ -56,18 +53,19 @@ class IngressRequests:
     def __init__(
         self,
         monitor: IngressMonitor,
-        resources: SharedCheckResources,
+        scheduler: CheckScheduler[Any],
         monotonic_s: Callable[[], float],
         evaluate: Callable[[], None],
         on_outcome: Callable[[CheckOutcomeLabel], None],
     ) -> None:
         self._monitor = monitor
-        self._resources = resources
+        self._scheduler = scheduler
+        scheduler.poll = self._poll
         self._monotonic_s = monotonic_s
         self._evaluate = evaluate
         self._on_outcome = on_outcome
-        self._has_work = asyncio.Event()
-        self._start_slots = asyncio.Semaphore(_STARTS_PER_ITERATION)
+        self._open: set[IngressRequest] = set()
+        self._polled_at = float("-inf")
         self._requesters: dict[IngressRequest, HttpRequester] = {}
         """They are kept for their TLS sessions."""
         self._logged_errors: set[str] = set()
@@ -82,31 +80,32 @@ class IngressRequests:
                 request.uses_tls,
             ):
                 self._requesters.pop(request).close()
-        self._has_work.set()
+        self._poll_at(self._polled_at)
 
-    async def run(self) -> None:
-        async with asyncio.TaskGroup() as group:
-            while True:
-                self._evaluate()
-                for request in self._monitor.due(self._monotonic_s()):
-                    task = group.create_task(self._send(request), name=f"check {request.address}")
-                    task.add_done_callback(partial(self._finish, request))
-                await asyncio.sleep(self._monitor.interval_s / _PASSES_PER_INTERVAL)
-                self._has_work.clear()
-                wait_s = self._monitor.wake_at - self._monotonic_s()
-                if wait_s > 0:
-                    with suppress(TimeoutError):
-                        async with asyncio.timeout(None if math.isinf(wait_s) else wait_s):
-                            await self._has_work.wait()
+    def abandon(self) -> None:
+        """Call this when the scheduler has stopped, so that the monitor awaits none of its requests."""
+        while self._open:
+            self._monitor.record(self._open.pop(), None, self._monotonic_s())
 
-    def _finish(self, request: IngressRequest, task: "asyncio.Task[Outcome | None]") -> None:
-        outcome = None if task.cancelled() or task.exception() else task.result()
+    def _poll(self) -> list[SingleRequest]:
+        self._polled_at = self._monotonic_s()
+        self._evaluate()
+        due = self._monitor.due(self._polled_at)
+        self._open.update(due)
+        self._poll_at(self._monitor.wake_at)
+        return [SingleRequest(partial(self._check, request), request.uses_tls) for request in due]
+
+    def _poll_at(self, time: float) -> None:
+        earliest = self._polled_at + self._monitor.interval_s / _PASSES_PER_INTERVAL
+        self._scheduler.poll_in(max(time, earliest) - self._monotonic_s())
+
+    async def _check(self, request: IngressRequest) -> None:
+        outcome = await self._send(request)
+        self._open.discard(request)
         if self._monitor.record(request, outcome, self._monotonic_s()):
-            self._has_work.set()
+            self._poll_at(self._polled_at)
 
     async def _send(self, request: IngressRequest) -> Outcome | None:
-        async with self._start_slots:
-            await asyncio.sleep(0)
         started_at = self._monotonic_s()
         try:
             result = await self._requester(request._replace(batch=0)).request()
@@ -130,5 +129,5 @@ class IngressRequests:
                 update={"interval": turns * self._monitor.interval_s, "timeout": TIMEOUT_S}
             )
             target = CheckTarget(check, request.address, request.port)
-            self._requesters[request] = HttpRequester(self._resources, target, request.address)
+            self._requesters[request] = HttpRequester(self._scheduler.resources, target, request.address)
         return self._requesters[request]

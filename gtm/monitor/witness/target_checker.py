@@ -45,6 +45,8 @@ _log = structlog.get_logger()
 _MIN_UPDATE_INTERVAL_S, _MAX_UPDATE_INTERVAL_S = 0.1, 2.0
 _PAUSE_PER_UPDATE_TIME = 9
 """An update reads every ingress, so a stream of changes would otherwise leave no time for the checks."""
+_FIRST_CHECK_MARGIN_S, _FIRST_CHECK_POLL_S = 0.25, 0.02
+"""The margin lets a check end that starts with the wait and runs into its timeout."""
 _ServiceAndTarget = tuple[ServiceKey, str]
 _OwnVoteByAddress = dict[str, AddressVote]
 _ReportsByService = Map[ServiceKey, Map[ClusterName, ServiceReport]]
@@ -112,7 +114,7 @@ class TargetChecker:
         )
         self._ingress_requests = IngressRequests(
             self._ingress_monitor,
-            self._scheduler.resources,
+            self._scheduler,
             monotonic_s,
             self._evaluate_ingresses,
             lambda result: counters[result].inc(),
@@ -140,7 +142,7 @@ class TargetChecker:
         return self._scheduler.resources.certificates.overdue()
 
     def late_checks(self) -> LateChecks | None:
-        """Return the interval that would fit, while checks keep starting late."""
+        """Return how late the checks are, while they keep starting late."""
         return self._scheduler.late_checks()
 
     def votes(self) -> Mapping[ServiceKey, TargetVotes]:
@@ -170,13 +172,40 @@ class TargetChecker:
         self._changed_services.clear()
         return self._votes
 
+    def votes_to_save(self) -> dict[ServiceKey, TargetVotes]:
+        """Return the votes with each address's `streak`, from which the next process continues."""
+        saved = {}
+        for service, vote in self.votes().items():
+            targets = {}
+            for target, results in vote.targets.items():
+                streaks = self._scheduler.streaks((service, target))
+                targets[target] = {
+                    address: msgspec.structs.replace(result, streak=streaks.get(address, 0))
+                    for address, result in results.items()
+                }
+            saved[service] = msgspec.structs.replace(vote, targets=targets)
+        return saved
+
+    async def wait_for_first_checks(self) -> None:
+        """Wait until each checked address has a result, for at most its timeout. `run` must be running."""
+        loop, started_at = asyncio.get_running_loop(), None
+        while True:
+            if started_at is None and self.is_up_to_date:
+                started_at = loop.time()
+            if started_at is not None:
+                waited_s = loop.time() - started_at - _FIRST_CHECK_MARGIN_S
+                if all(timeout_s <= waited_s for timeout_s in self._scheduler.first_check_timeouts()):
+                    return
+            self.on_state_change()
+            await asyncio.sleep(_FIRST_CHECK_POLL_S)
+
     async def run(self) -> None:
         self._inputs = None
         self._inputs_by_service = {}
         self._lookups = {}
+        self._ingress_requests.abandon()
         loop = asyncio.get_running_loop()
         async with self._scheduler, asyncio.TaskGroup() as group:
-            group.create_task(self._ingress_requests.run(), name="ingress checks")
             while True:
                 self._has_new_inputs.clear()
                 world, started_at = self._get_world(), loop.time()
@@ -282,7 +311,7 @@ class TargetChecker:
         """An agent leaves out its own site, because many load balancers are unreachable from behind."""
         if not _has_external_gateway(world):
             return {}
-        if self._name in world.clusters() and self._name not in world.planners():
+        if self._is_agent(world):
             clusters = clusters_probed_by(world, self._name)
         else:
             clusters = tuple(name for name, each in world.clusters().items() if each.spec.state == "active")
@@ -346,22 +375,9 @@ class TargetChecker:
                 else:
                     self._start_lookup((service, target), check.address_or_host_name, group)
                     unchecked.append((service, target))
-        known = {
-            (service, target): {
-                address: CheckResult(health.healthy, health.failure)
-                if health.healthy or not health.provisional
-                else CheckResult()
-                for address, health in self._results[service][target].items()
-            }
-            for service, target in checked
-        }
-        min_validity_failures = {
-            ((service, target), address)
-            for service, target in checked
-            for address, vote in self._results[service][target].items()
-            if vote.fails_only_min_validity
-        }
-        self._scheduler.change(checked, unchecked, known, min_validity_failures)
+        is_agent = self._is_agent(world)
+        saved = {key: self._take_saved_health(world, key, is_agent=is_agent) for key in checked}
+        self._scheduler.change(checked, unchecked, saved)
 
     def _last_known_results(self, world: World, service: ServiceKey, check: WantedCheck) -> _OwnVoteByAddress:
         target = check.target_key
@@ -374,6 +390,36 @@ class TargetChecker:
         stored = world.target_votes[service].get(self._name) if service in world.target_votes else None
         vote = self.saved_votes.get(service, stored)
         return vote.targets.get(target, {}) if vote else {}
+
+    def _take_saved_health(
+        self, world: World, key: _ServiceAndTarget, *, is_agent: bool
+    ) -> dict[str, CheckResult]:
+        """A pass may be old if another witness contradicts it. An agent does not see the others' votes."""
+        service, target = key
+        votes = self._results[service][target]
+        self._results[service][target] = {
+            address: msgspec.structs.replace(vote, streak=0) for address, vote in votes.items()
+        }
+        contradicted = {
+            address
+            for witness, vote in world.target_votes.get(service, Map()).items()
+            for address, result in vote.targets.get(target, {}).items()
+            if witness != self._name and not result.healthy
+        }
+        return {
+            address: CheckResult(
+                vote.healthy,
+                vote.failure,
+                provisional=vote.provisional or (vote.healthy and (is_agent or address in contradicted)),
+                is_proven=vote.is_proven,
+                fails_only_min_validity=vote.fails_only_min_validity,
+                streak=vote.streak,
+            )
+            for address, vote in votes.items()
+        }
+
+    def _is_agent(self, world: World) -> bool:
+        return self._name in world.clusters() and self._name not in world.planners()
 
     def _start_lookup(self, key: _ServiceAndTarget, host_name: str, group: asyncio.TaskGroup) -> None:
         """Resolve a host name that has no health check, because DNS answers with its addresses."""
@@ -398,15 +444,14 @@ class TargetChecker:
     def _on_check_change(self, key: _ServiceAndTarget) -> None:
         results = self._scheduler.results(key)
         self._record_error(key, max((health.local_error for health in results.values()), default=""))
-        unconfirmed, proven = self._scheduler.unconfirmed(key), self._scheduler.proven(key)
         decided = {
             address: AddressVote(
                 health.healthy,
                 str(health.last_failure_reason),
                 failure_kind=kind_of(health.last_failure_reason).value if health.last_failure_reason else "",
-                provisional=address in unconfirmed,
-                is_proven=address in proven,
-                fails_only_min_validity=self._scheduler.fails_only_min_validity(key, address),
+                provisional=health.provisional,
+                is_proven=health.is_proven,
+                fails_only_min_validity=health.fails_only_min_validity,
             )
             for address, health in results.items()
             if health.healthy is not None

@@ -16,12 +16,13 @@ from tests.unit.incidents.test_compute import scripted, settled
 from tests.unit.monitor.witness.test_target_checker import store_with, stored, witness
 
 
-def test_late_checks_are_a_warning_that_names_an_interval_and_stops_no_upgrade():
+def test_late_checks_are_a_warning_that_stops_no_upgrade():
     world = scripted().world
     beat = replace(world.heartbeats["m1"], late_checks=LateChecks(interval_s=5, fitting_interval_s=30))
     (incident,) = settled(world.evolve(heartbeats=world.heartbeats.set("m1", beat)))
     assert incident.id == "checks-late/m1"
-    assert incident.summary.endswith("they are due every 5s, and an interval of 30s would fit")
+    assert incident.summary == "m1 cannot run its health checks every 5s"
+    assert "interval" not in incident.next_step
     status = FleetIncidentStatus(incidents=(incident,))
     assert new_incident_summaries(status, PreUpgradeIncidents()) == []
 

@@ -9,10 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gtm.health.hysteresis import RiseFallThresholds
 from gtm.monitor.checks import tls, tls_expiry
-from gtm.monitor.checks.address_state import AddressState, apply_group_result, apply_min_validity_result
-from gtm.monitor.checks.target import AddressHealth
 from gtm.monitor.checks.tls_chain import parse_chain
 from tests.support.checked_servers import Site, server_context
 from tests.support.dated_certificates import DatedCertificate
@@ -131,24 +128,3 @@ async def test_min_validity_fails_a_check_only_after_the_request_has_passed(tmp_
         assert (await check.run(), check.fails_only_min_validity) == ("certificate expires within 7d", True)
         site.response = b"HTTP/1.1 503 No\r\nContent-Length: 0\r\n\r\n"
         assert (await check.run(), check.fails_only_min_validity) == ("HTTP 503", False)
-
-
-@pytest.mark.parametrize(
-    ("results", "marks"),
-    [
-        pytest.param("pvvvv", "---++", id="it starts to fail"),
-        pytest.param("vffvfff", "++++++-", id="only `fall` failures end the mark"),
-        pytest.param("fffvfvv", "------+", id="a dead server needs `rise` results"),
-        pytest.param("vvvpppfff", "++++-----", id="a renewal leaves no gap"),
-    ],
-)
-def test_the_min_validity_mark_follows_rise_and_fall(results, marks):
-    """A result is a pass, a failure, or a failure of only the validity."""
-    state, thresholds, seen = AddressState(AddressHealth()), RiseFallThresholds(rise=2, fall=3), ""
-    for now, result in enumerate(results):
-        apply_min_validity_result(
-            state, thresholds, has_passed=result == "p", fails_only_min_validity=result == "v"
-        )
-        apply_group_result(state, None if result == "p" else result, thresholds, [state], now)
-        seen += "+" if state.fails_only_min_validity and not state.health.healthy else "-"
-    assert seen == marks

@@ -5,6 +5,7 @@ import errno
 import math
 from collections import Counter
 from functools import wraps
+from itertools import pairwise
 
 import pytest
 
@@ -144,18 +145,73 @@ async def test_a_site_that_returns_gets_its_usual_rate_of_checks(sites, how):
 
 
 @in_virtual_time
-async def test_the_interval_that_the_report_names_fits(sites):
+async def test_the_report_of_late_checks_ends_with_the_overload(sites):
     sites.client_handshake_s = 0.015
     async with sites.checked(names(300, **HTTPS)) as scheduler:
         await pass_virtual_time(50)
-        late = scheduler.late_checks()
-        assert late.interval_s == 5
-        assert 900 * 0.015 < late.fitting_interval_s <= 3 * 900 * 0.015
-        scheduler.update(names(300, interval=late.fitting_interval_s, **HTTPS))
-        await pass_virtual_time(WINDOW_S + 1)
-        for _ in range(20):
-            assert scheduler.late_checks() is None
-            await pass_virtual_time(5)
+        assert scheduler.late_checks().interval_s == 5
+        sites.client_handshake_s = 0
+        await pass_virtual_time(2 * WINDOW_S)
+        assert scheduler.late_checks() is None
+
+
+@pytest.mark.parametrize("counts", [[10], [40], [3, 25], [40, 7]], ids=str)
+@in_virtual_time
+async def test_the_checks_of_each_address_are_spread_evenly_as_names_come_and_go(sites, counts):
+    async with sites.checked({}) as scheduler:
+        for count in counts:
+            scheduler.update(dict(list(names(40).items())[-3 * count :]))
+            await pass_virtual_time(15)
+            sites.attempts.clear()
+            await pass_virtual_time(15)
+            for site in SITES:
+                gaps_s = [later - earlier for earlier, later in pairwise(sites.attempts[site])]
+                assert gaps_s == pytest.approx([5 / count] * len(gaps_s), abs=0.051)
+                assert len(gaps_s) >= 3 * count - 2
+
+
+@in_virtual_time
+async def test_the_first_checks_of_an_address_are_spread_over_one_timeout(sites):
+    async with sites.checked(names(10)):
+        await pass_virtual_time(2)
+        assert sites.outcomes == {"passed": 30}
+        await pass_virtual_time(10)
+    assert min(later - earlier for earlier, later in pairwise(sites.attempts[FRA])) > 0.1
+
+
+@in_virtual_time
+async def test_late_checks_of_a_failing_site_go_first_but_leave_a_quarter_to_the_others(sites):
+    targets, sites.client_handshake_s = names(400, **HTTPS), 0.015  # a round takes 18 s
+    async with sites.checked(targets):
+        await pass_virtual_time(40)
+        sites.failing_hosts |= {(f"{name}.test", FRA) for name, _ in targets}
+        failed_at = now()
+        await pass_virtual_time(60)
+    assert sites.ever_failed == at(FRA, targets)
+    left_at = max(sites.failed_at.values())
+    assert left_at - failed_at < 30
+    starts = {site: sum(failed_at < start < left_at for start in sites.attempts[site]) for site in SITES}
+    assert starts[FRA] <= 0.76 * sum(starts.values())
+    later = {site: sum(start > left_at + 1 for start in sites.attempts[site]) for site in SITES}
+    assert later[FRA] < 0.4 * sum(later.values())
+
+
+@in_virtual_time
+async def test_a_new_name_starts_without_an_address_that_is_known_to_be_dead(sites):
+    async with sites.checked(names(3)) as scheduler:
+        lose(sites, FRA, "dropped")
+        await pass_virtual_time(30)
+        scheduler.update(names(4))
+        await pass_virtual_time(0.01)
+        assert sites.failed_at.keys() == at(FRA, names(4))
+
+
+@in_virtual_time
+async def test_one_failed_connection_decides_for_the_names_that_await_their_first_check(sites):
+    lose(sites, FRA, "dropped")
+    async with sites.checked(names(300)):
+        await pass_virtual_time(2.1)
+        assert sites.failed_at.keys() == at(FRA, names(300))
 
 
 @in_virtual_time

@@ -205,12 +205,3 @@ async def test_an_unexpected_exception_keeps_the_last_result():
         scheduler.update({"name": CheckTarget(CHECK, "lb.test", site.port)})
         await until(lambda: "RuntimeError" in scheduler.results("name")[UNRESOLVED].local_error)
     assert "secret" not in scheduler.results("name")[UNRESOLVED].local_error
-
-
-async def test_few_targets_share_a_phase_and_many_are_spread():
-    for targets, phases in ((1, 1), (8, 1), (40, 5)):
-        async with Recorder().scheduler as scheduler:
-            scheduler.update({n: CheckTarget(CHECK, "127.0.1.1", n + 1) for n in range(targets)})
-            delays = {n / 7: scheduler._runner._second_check_delay_s(n / 7, 2) for n in range(500)}
-        assert all(0.2 <= delay_s <= 2.2 for delay_s in delays.values())
-        assert len({round((start + delay_s) % 2, 3) for start, delay_s in delays.items()}) == phases

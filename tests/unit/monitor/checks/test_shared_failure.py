@@ -8,9 +8,9 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from gtm.monitor.checks.scheduler import CheckScheduler
-from gtm.monitor.checks.settings import CheckSettings
+from gtm.monitor.checks.address_state import CheckedAddress, Grade, TargetHealth
 from gtm.monitor.checks.shared_failure import ConnectFailure, ConnectHistory
+from gtm.monitor.checks.target import AddressHealth
 from tests.support.simulated_sites import FRA, NYC, names
 
 ATTEMPTS = st.lists(
@@ -60,15 +60,21 @@ def departures(seed, count, dropped_share, rounds, *, shares_failures):
     """
     rng, targets, found, down = random.Random(seed), names(count, [FRA, NYC]), [], set()
 
-    def on_change(key):
-        if scheduler.results(key)[key[1]].healthy:
-            down.discard(key)
-        elif key not in down:
-            down.add(key)
-            found.append((now, key[0]))
+    def observe(address):
+        if health.health(address).healthy is not False:
+            down.discard(address)
+        elif address not in down:
+            down.add(address)
+            found.append((now, address.row[1]))
 
-    scheduler = CheckScheduler(CheckSettings(), on_change, failure_group_of=lambda key: key[0])
-    scheduler.update(targets)
+    health, history, groups, addresses = TargetHealth(first_failure_counts=True), ConnectHistory(), {}, {}
+    for key, target in targets.items():
+        addresses[key] = address = CheckedAddress(
+            (key[1], key[0]), target.check, groups.setdefault(key[0], {})
+        )
+        health.add(address, AddressHealth())
+        if key[1] == FRA:
+            address.connect_streak = history.join(address, 5, 2)
     events = []
     for key in targets:
         phase_s = rng.uniform(0, 5)
@@ -76,12 +82,15 @@ def departures(seed, count, dropped_share, rounds, *, shares_failures):
             is_dropped = key[1] == FRA and turn > 0 and rng.random() < dropped_share
             events.append((phase_s + turn * 5.0001 + 2 * is_dropped, key, is_dropped))
     for now, key, is_dropped in sorted(events):
-        state = scheduler._targets[key].state_by_address[key[1]]
-        if not is_dropped:
-            scheduler._connect_histories[key[1], 443].record_connection(now)
-        scheduler._record_result(key, state, "timeout" if is_dropped else None, now)
+        if key[1] == FRA and not is_dropped:
+            history.record_connection(now)
+        health.record(addresses[key], Grade.FAILED if is_dropped else Grade.PASSED, "", now)
+        observe(addresses[key])
         if is_dropped and shares_failures:
-            scheduler._share_failure(FRA, 443, ConnectFailure(now - 2, "timeout", 2), now)
+            streaks = history.record_failure(ConnectFailure(now - 2, "timeout", 2), now)
+            for address in [member for streak in streaks for member in streak.members]:
+                health.record_shared_failure(address, "timeout")
+                observe(address)
     return found
 
 

@@ -12,15 +12,17 @@ from prometheus_client import CollectorRegistry
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.report import Gateway, GatewayPorts
-from gtm.model.vote import AddressVote
+from gtm.model.vote import AddressVote, TargetVotes
 from gtm.monitor.checks.settings import CheckSettings
 from gtm.monitor.witness.loop import WitnessLoop, _transactions
 from gtm.monitor.witness.registry import WitnessView
 from gtm.monitor.witness.settings import WitnessTiming
+from gtm.monitor.witness.target_checker import TargetChecker
 from gtm.store import keys
 from gtm.store.codec import decode, encode
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Delete, Put
+from gtm.takeover.member_state import world_of
 from tests.support.records import report
 from tests.support.waiting import until, until_answered
 from tests.unit.monitor.witness.worlds import cluster, puts
@@ -116,6 +118,56 @@ async def test_stable_results_and_a_restart_write_no_vote(backend):
     async with witness(store):
         await backend.gets(5)
     assert await stored(store) == before
+
+
+@asynccontextmanager
+async def restarted(store, saved, name="dns-1"):
+    """Yield a checker that starts from these votes, once it has its first results."""
+    world = world_of(await store.list(""))
+    checker = TargetChecker(name, lambda: world, CheckSettings(), CollectorRegistry())
+    checker.saved_votes = saved
+    async with asyncio.TaskGroup() as group:
+        task = group.create_task(checker.run())
+        await checker.wait_for_first_checks()
+        yield checker
+        task.cancel()
+
+
+def on_web(**fields):
+    return TargetVotes(targets={HERE: {HERE: AddressVote(**fields)}})
+
+
+async def test_each_restart_continues_the_count_towards_fall(backend):
+    store, saved = await store_with(backend.port, interval="1h", fall=3), {WEB: on_web(healthy=True)}
+    for streak in (1, 2):
+        async with restarted(store, saved) as checker:
+            await until(lambda n=streak: checker.votes_to_save() == {WEB: on_web(healthy=True, streak=n)})
+            assert checker.votes() == {WEB: on_web(healthy=True)}
+            saved = checker.votes_to_save()
+    async with restarted(store, saved) as checker:
+        await until(lambda: not checker.votes()[WEB].targets[HERE][HERE].healthy)
+    assert backend.requests == 3
+
+
+@pytest.mark.parametrize(
+    ("name", "saved", "is_contradicted"),
+    [
+        pytest.param("dns-1", {}, False, id="no result"),
+        pytest.param("dns-1", {WEB: on_web(healthy=True, provisional=True)}, False, id="an old pass"),
+        pytest.param(
+            "dns-1", {WEB: on_web(healthy=True)}, True, id="a pass that another witness contradicts"
+        ),
+        pytest.param("eu", {WEB: on_web(healthy=True)}, False, id="an agent's pass"),
+    ],
+)
+async def test_a_start_without_a_trusted_result_waits_for_the_first_check(
+    backend, name, saved, is_contradicted
+):
+    store = await store_with(backend.port, interval="1h")
+    if is_contradicted:
+        await store.commit([], [Put(keys.target_votes("us", WEB), encode(on_web(healthy=False)))])
+    async with restarted(store, saved, name) as checker:
+        assert not checker.votes()[WEB].targets[HERE][HERE].healthy
 
 
 async def test_a_discovered_load_balancer_is_checked_while_its_cluster_exports_the_service(backend):
