@@ -27,6 +27,7 @@ from gtm.routing.eligibility import CandidateClusters, build_candidates
 from gtm.routing.host_claims import HostClaimIndex, index_host_claims
 from gtm.routing.impairments import needs_review, review_impairments
 from gtm.routing.inputs.cluster_limits import ClusterCeilingKey, exceeds_any_ceiling
+from gtm.routing.inputs.dead_addresses import awaits_votes
 from gtm.routing.inputs.demand import changed_services, next_demand_expiry
 from gtm.routing.inputs.fleet import FleetInputs, changed_clusters, changed_overrides, fleet_inputs_of
 from gtm.routing.inputs.service import ServiceInputs
@@ -355,6 +356,7 @@ def _services_to_replan(
     if plan_cache is None or _affects_all_services(plan_cache.fleet, fleet):
         return fleet.services, ()
     urgent, deferrable = _outdated_services(plan_cache, fleet)
+    urgent += _services_with_new_dead_addresses(plan_cache.fleet, fleet)
     urgent += filter(fleet.services.__contains__, hosts.services_changed_since(plan_cache.host_claims))
     waiting = dict.fromkeys(filter(fleet.services.__contains__, [*plan_cache.deferred_services, *deferrable]))
     # Services under shared ceilings are solved together.
@@ -365,6 +367,18 @@ def _services_to_replan(
     for key in keys_to_replan:
         waiting.pop(key, None)
     return keys_to_replan, tuple(waiting)
+
+
+def _services_with_new_dead_addresses(before: FleetInputs, after: FleetInputs) -> list[ServiceKey]:
+    is_same = before.dead_addresses == after.dead_addresses
+    if is_same and (not after.dead_addresses or before.health_check_voters == after.health_check_voters):
+        return []
+    return [
+        key
+        for key, service in after.services.items()
+        if service.spec.health_check
+        and any(awaits_votes(each.world, key, each.health_check_voters) for each in (before, after))
+    ]
 
 
 def _affects_all_services(before: FleetInputs, after: FleetInputs) -> bool:

@@ -33,6 +33,7 @@ from gtm.model.rollout import RolloutRecord
 from gtm.model.single_active import ActiveRecord
 from gtm.model.syntax.target_address import address_in_target_key
 from gtm.model.world import World
+from gtm.routing.inputs.dead_addresses import awaits_votes, dead_addresses, without_dead
 
 DEFAULT_FACTOR = 140
 """Envoy's default overprovisioning factor, in percent: 71 % of the endpoints carry a whole share."""
@@ -138,9 +139,9 @@ def all_service_inputs(
 ) -> tuple[ServiceInputs, ...]:
     """Return the inputs of each GlobalService that is not in `skipped_services`, sorted by service."""
     overrides = overrides_by_cluster(world)
-    voters = target_voters(world)
+    voters, dead = target_voters(world), dead_addresses(world)
     return tuple(
-        service_inputs_of(world, cluster_views, overrides, key, resource, voters)
+        service_inputs_of(world, cluster_views, overrides, key, resource, voters, dead)
         for key, resource in world.global_services().items()
         if str(key) not in skipped_services
     )
@@ -171,6 +172,7 @@ def service_inputs_of(
     key: ServiceKey,
     resource: GlobalService,
     precomputed_voters: FleetTargetVoters | None = None,
+    dead: Container[str] = (),
 ) -> ServiceInputs:
     """Return one service's inputs. `overrides` holds the overrides of the whole fleet."""
     reported: Mapping[str, ServiceReport] = world.services.get(key, Map())
@@ -199,6 +201,8 @@ def service_inputs_of(
         destinations = (
             _external_gateways(service_votes, cluster_views, reports) | service_votes.target_destinations()
         )
+        if dead and not spec.routing.single_active and awaits_votes(world, key, service_votes.voters):
+            destinations = without_dead(destinations, dead)
         counts |= {
             name: _target_counts(spec, cluster_destinations)
             for name, cluster_destinations in destinations.items()
