@@ -68,8 +68,7 @@ class SelfProbe:
 
     def is_up(self, gateway_name: str, listener: Side) -> bool:
         """Return False only if the listener is known to be down."""
-        state = self._tally.listener_states.get((gateway_name, listener))
-        return state is None or state.up is not False
+        return self._tally.listener_states[gateway_name, listener].up is not False
 
     async def run(self) -> None:
         try:
@@ -92,10 +91,10 @@ class SelfProbe:
         after = apply_probe_round(before, listeners, results, 0, THRESHOLDS)
         self._tally = replace(after, changed_round_by_gateway={})
         changed = [
-            key for key, state in after.listener_states.items() if _is_listener_up(before, key) != state.up
+            key for key, state in after.listener_states.items() if before.listener_states[key].up != state.up
         ]
         for gateway, listener in changed:
-            up = _is_listener_up(after, (gateway, listener))
+            up = after.listener_states[gateway, listener].up
             self._up.labels(gateway, listener.value).set(bool(up))
             reason = results[gateway, listener].failure_reason
             _log.info("own_gateway", gateway=gateway, side=listener.value, answers=up, reason=reason)
@@ -115,10 +114,3 @@ class SelfProbe:
             for gateway in self._gateways()
             for target in gateway_listener_targets(self._cluster, gateway, domain, self._bundle_text)
         ]
-
-
-def _is_listener_up(
-    self_probe_tally: ClusterProbeTally, gateway_and_listener: tuple[str, Side]
-) -> bool | None:
-    state = self_probe_tally.listener_states.get(gateway_and_listener)
-    return state.up if state else None

@@ -4,7 +4,7 @@
 from collections.abc import Collection, Mapping
 
 from gtm.health.fleet import gateways_with_listener, reachable
-from gtm.health.hysteresis import UNKNOWN, ProbeState, next_probe_state
+from gtm.health.hysteresis import ProbeState, ProbeTable
 from gtm.health.quorum import counted_witnesses, electorate, tally
 from gtm.model.ids import Side
 from gtm.model.vote import AddressVote
@@ -70,11 +70,11 @@ class LocalGatewayProbes:
         self._name = witness_name
         self._thresholds = settings.thresholds
         self._prober = Prober(None, settings.probe_timeout_s)
-        self._states = {
-            (cluster, gateway): ProbeState(health.healthy)
+        self._states = ProbeTable[str, bool](
+            ((cluster, gateway), ProbeState(health.healthy))
             for cluster, gateways in saved_results.items()
             for gateway, health in gateways.items()
-        }
+        )
         self.results = saved_results
         self.passing_addresses = frozenset[str]()
         """The addresses that responded in the last round."""
@@ -100,7 +100,7 @@ class LocalGatewayProbes:
             for target, outcome in sorted(outcomes.items(), key=lambda item: item[1].ok)
             if isinstance(target, ListenerTarget)
         }
-        states = {}
+        states = ProbeTable[str, bool]()
         results = dict[str, dict[str, AddressVote]]()
         for target in self._prober.local_errors:
             if isinstance(target, ListenerTarget) and target.gateway in self.results.get(target.cluster, ()):
@@ -110,7 +110,7 @@ class LocalGatewayProbes:
                 results.setdefault(cluster, {})[gateway] = self.results[cluster][gateway]
         for key, outcome in best.items():
             cluster, gateway = key
-            before = self._states.get(key, UNKNOWN)
+            before = self._states[key]
             if (
                 not outcome.ok
                 and outcome.is_ignored_until_first_reply
@@ -119,7 +119,7 @@ class LocalGatewayProbes:
             ):
                 results.setdefault(cluster, {})  # it neither fails nor passes
                 continue
-            states[key] = state = next_probe_state(before, outcome.ok, self._thresholds)
+            states[key] = state = self._states.record(key, outcome.ok, self._thresholds)
             if state.up is not None:
                 last = self.results.get(cluster, {}).get(gateway, AddressVote(True))
                 reason = "" if state.up else outcome.failure_reason or last.reason

@@ -8,8 +8,8 @@ round-trip time leaves its tolerance band. A stable fleet therefore writes no vo
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
-from gtm.health.hysteresis import UNKNOWN, ProbeState, RiseFallThresholds, next_probe_state
-from gtm.model.ids import GatewayName, Side
+from gtm.health.hysteresis import ProbeState, ProbeTable, RiseFallThresholds
+from gtm.model.ids import Side
 from gtm.model.vote import GatewayReachability, Vantage
 
 RTT_TOLERANCE_FRACTION = 0.2
@@ -41,7 +41,7 @@ ProbeResultByListener = Mapping[tuple[str, Side], WitnessProbeResult]
 class ClusterProbeTally:
     """One witness's accumulated probe state for one cluster."""
 
-    listener_states: Mapping[tuple[GatewayName, Side], ProbeState[bool]] = field(default_factory=dict)
+    listener_states: ProbeTable[Side, bool] = field(default_factory=ProbeTable)
     changed_round_by_gateway: Mapping[str, int] = field(default_factory=dict)
     recent_rtts_ms: tuple[float, ...] = ()
     published_rtt_ms: float | None = None
@@ -57,8 +57,8 @@ class ClusterProbeTally:
         return Vantage(
             gateways={
                 gateway: GatewayReachability(
-                    ingress=self.listener_states.get((gateway, Side.INGRESS), UNKNOWN).up,
-                    public=self.listener_states.get((gateway, Side.PUBLIC), UNKNOWN).up,
+                    ingress=self.listener_states[gateway, Side.INGRESS].up,
+                    public=self.listener_states[gateway, Side.PUBLIC].up,
                     changed_round=self.changed_round_by_gateway[gateway],
                 )
                 for gateway in sorted(self.changed_round_by_gateway)
@@ -70,12 +70,12 @@ class ClusterProbeTally:
 def restore_tally(vantage: Vantage) -> ClusterProbeTally:
     """Rebuild a tally from a published record, so that votes survive a restart."""
     return ClusterProbeTally(
-        listener_states={
-            (gateway, side): ProbeState(up)
+        listener_states=ProbeTable(
+            ((gateway, side), ProbeState(up))
             for gateway, reachability in vantage.gateways.items()
             for side, up in ((Side.INGRESS, reachability.ingress), (Side.PUBLIC, reachability.public))
             if up is not None
-        },
+        ),
         changed_round_by_gateway={
             gateway: reachability.changed_round for gateway, reachability in vantage.gateways.items()
         },
@@ -95,22 +95,16 @@ def apply_probe_round(
     An offered listener that could not be probed keeps its state. Listeners not in `gateway_listener_pairs`
     are dropped.
     """
-    results = {
-        key: result
-        for key, result in results.items()
-        if _should_count(result, tally.listener_states.get(key, UNKNOWN))
-    }
-    states = {
-        key: next_probe_state(tally.listener_states.get(key, UNKNOWN), results[key].ok, thresholds)
-        if key in results
-        else tally.listener_states[key]
-        for key in gateway_listener_pairs
-        if key in results or key in tally.listener_states
-    }
+    before = tally.listener_states
+    states = ProbeTable[Side, bool]((key, before[key]) for key in gateway_listener_pairs if key in before)
+    for key, result in results.items():
+        counts = result.ok or not result.is_ignored_until_first_reply or before[key].up is not None
+        if counts and key in gateway_listener_pairs:
+            states.record(key, result.ok, thresholds)
     changed = {
         gateway: round_number
         if gateway not in tally.changed_round_by_gateway
-        or _health_changed(tally.listener_states, states, gateway)
+        or any(before[gateway, side].up != states[gateway, side].up for side in Side)
         else tally.changed_round_by_gateway[gateway]
         for gateway in sorted({gateway for gateway, _ in states})
     }
@@ -121,20 +115,6 @@ def apply_probe_round(
         changed_round_by_gateway=changed,
         recent_rtts_ms=recent,
         published_rtt_ms=_apply_rtt_tolerance(tally.published_rtt_ms, min(recent, default=None)),
-    )
-
-
-def _should_count(result: WitnessProbeResult, previous_state: ProbeState[bool]) -> bool:
-    return result.ok or not result.is_ignored_until_first_reply or previous_state.up is not None
-
-
-def _health_changed(
-    before: Mapping[tuple[str, Side], ProbeState[bool]],
-    after: Mapping[tuple[str, Side], ProbeState[bool]],
-    gateway: str,
-) -> bool:
-    return any(
-        before.get((gateway, side), UNKNOWN).up != after.get((gateway, side), UNKNOWN).up for side in Side
     )
 
 
