@@ -27,9 +27,8 @@ class ForeignSecret(NamedTuple):
 
 
 def foreign_secrets(namespace: str, check: HealthCheck | None) -> list[ForeignSecret]:
-    """Return the files that `check` sends and `namespace` does not own."""
-    return [
-        ForeignSecret(namespace, header.value_file)
-        for header in (check.headers if check else ())
-        if header.value_file and not header.value_file.startswith(f"{namespace}/")
-    ]
+    """Return the files that `check` sends or authenticates with, and `namespace` does not own."""
+    names = [header.value_file for header in (check.headers if check else ())]
+    if check and check.tls:
+        names += dict.fromkeys((check.tls.cert_file, check.tls.key_file))
+    return [ForeignSecret(namespace, name) for name in names if name and not name.startswith(f"{namespace}/")]

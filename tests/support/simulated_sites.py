@@ -45,7 +45,7 @@ class SimulatedSites:
         self.outcomes = Counter()
         self.failed_at, self.ever_failed = {}, set()
         self._busy_until = defaultdict(float)
-        monkeypatch.setattr(checker, "Connection", lambda address, _: _Connection(self, address))
+        monkeypatch.setattr(checker, "Connection", lambda address, *_, **__: _Connection(self, address))
         monkeypatch.setattr(TlsClient, "handshake", self._handshake)
 
     async def _handshake(self, connection, *_, **__):

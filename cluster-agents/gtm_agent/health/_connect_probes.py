@@ -3,12 +3,13 @@
 
 import asyncio
 import socket
-import struct
 from collections.abc import Awaitable, Callable, Iterable, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from enum import Enum, auto
 
 from gtm.monitor.checks.allow_list import why_outside_allow_list
+from gtm.monitor.checks.connection import Connection
+from gtm.monitor.checks.target import LocalCheckError
 from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint
 
 MAX_PORTS = 64
@@ -42,18 +43,18 @@ async def connect_to_any(connect: Connect, endpoints: Sequence[LocalEndpoint]) -
 async def try_connect(allowed_networks: Iterable[str], address: str, port: int) -> ConnectResult:
     if why_outside_allow_list(address, allowed_networks):
         return ConnectResult.UNKNOWN
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    with suppress(OSError), socket.socket(family, socket.SOCK_STREAM) as connection:
-        connection.settimeout(0)
-        connection.setsockopt(*_RECVERR[family], 1)
+    with (
+        suppress(OSError, LocalCheckError),
+        closing(Connection(address, port, closes_with_reset=True)) as connection,
+    ):
+        connection.socket.setsockopt(*_RECVERR[connection.socket.family], 1)
         # As in HAProxy's checks, a reset replaces the delayed last ACK, so the server accepts nothing.
-        connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
-        connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, struct.pack("ii", 1, 0))
+        connection.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_QUICKACK, 0)
         try:
             async with asyncio.timeout(_CONNECT_TIMEOUT_S):
-                await asyncio.get_running_loop().sock_connect(connection, (address, port))
+                await connection.connect()
         except ConnectionRefusedError:
-            return ConnectResult.UNKNOWN if _has_icmp_error(connection) else ConnectResult.REFUSED
+            return ConnectResult.UNKNOWN if _has_icmp_error(connection.socket) else ConnectResult.REFUSED
         return ConnectResult.ACCEPTED
     return ConnectResult.UNKNOWN
 

@@ -152,6 +152,8 @@ def _tls_obstacle(
         return ""
     if check.tls and check.tls.insecure_skip_verify:
         return "its health check does not verify certificates, but a probe does"
+    if check.tls and check.tls.cert_file:
+        return "its health check presents a client certificate, but a probe has none"
     if check.tls and not has_ca and not _trusts_private_ca(check.tls, trusted_cas):
         return "its health check trusts a private CA, which a probe needs in --ca-file or --secrets-dir"
     server_name = _without_port((check.tls and check.tls.server_name) or host_header or probed_host)

@@ -9,6 +9,8 @@ from collections.abc import Iterator, Mapping, Sequence
 ADDED_IN: dict[str, str] = {
     "DnsPublication.spec.defaultRouting.orderByLocality": "0.9.0",
     "DnsZone.spec.defaultRouting.orderByLocality": "0.9.0",
+    "GlobalService.spec.healthCheck.tls.certFile": "0.9.0",
+    "GlobalService.spec.healthCheck.tls.keyFile": "0.9.0",
     "GlobalService.spec.routing.orderByLocality": "0.9.0",
 }
 """The first release that reads each addition since the minimum version. A test finds any missing entry.

@@ -175,7 +175,7 @@ class HealthCheckHeader(Part):
 
 
 class HealthCheckTls(Part):
-    """How a check verifies the server's certificate."""
+    """How a check verifies the server's certificate, and which client certificate it presents."""
 
     insecure_skip_verify: bool = False
     """Accept any certificate. Only `minValidity` still applies."""
@@ -187,9 +187,16 @@ class HealthCheckTls(Part):
     """Name to send as SNI and to verify the certificate against. The default is `host`."""
     min_validity: Duration | None = Field(default=None, ge=0, le=3650 * 86_400)
     """Fail the check if the server's certificate expires within this time, such as `7d`."""
+    cert_file: SecretFile | None = None
+    """File with a client certificate (PEM) and its issuers, relative to `checks.secrets_dir` of the process
+    that runs the check. In a fleet, a resource or annotation names it as `NAMESPACE/FILE`."""
+    key_file: SecretFile | None = None
+    """File with the unencrypted private key of `certFile`, named in the same way. It may be the same file."""
 
     @model_validator(mode="after")
     def _consistent(self) -> Self:
+        if (self.cert_file is None) != (self.key_file is None):
+            raise ValueError("a client certificate needs both certFile and keyFile")
         if self.insecure_skip_verify and self.ca:
             raise ValueError("ca: has no effect with insecureSkipVerify; set only one of them")
         if self.ca_file and (self.insecure_skip_verify or self.ca):

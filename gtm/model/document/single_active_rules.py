@@ -16,6 +16,7 @@ def unsupported_by_gateways(check: HealthCheck) -> str:
         "an ICMP check": check.protocol == "ICMP",
         "a check with valueFile": any(header.value_file for header in check.headers),
         "a check with tls.caFile": check.tls and check.tls.ca_file,
+        "a check with tls.certFile": check.tls and check.tls.cert_file,
         "a check with tls.minValidity": check.tls and check.tls.min_validity,
         "a check that asks for a compressed body": check.expect.body
         and any(h.name.lower() == "accept-encoding" and h.value != "identity" for h in check.headers),

@@ -5,7 +5,6 @@ import asyncio
 import errno
 import resource
 import ssl
-from collections import Counter
 from collections.abc import Awaitable, Callable, Hashable
 from contextlib import closing, suppress
 from functools import lru_cache
@@ -19,8 +18,9 @@ from gtm.monitor.checks.allow_list import why_outside_allow_list
 from gtm.monitor.checks.connection import CLIENT_CERTIFICATE_REQUIRED, Connection
 from gtm.monitor.checks.deadline import TIMER_SLACK_S, StallMeter
 from gtm.monitor.checks.handshake_window import HandshakeWindow
-from gtm.monitor.checks.http import encode_request, request_head, send_request
-from gtm.monitor.checks.local_errors import NO_DESCRIPTORS, raise_if_local, unexpected_errors_are_local
+from gtm.monitor.checks.http import encode_request, require_expected, send_request
+from gtm.monitor.checks.http_response import ResponseReader
+from gtm.monitor.checks.local_errors import NO_DESCRIPTORS, failure_reason, unexpected_errors_are_local
 from gtm.monitor.checks.ping import check_ping
 from gtm.monitor.checks.secret_files import SecretFiles
 from gtm.monitor.checks.settings import CheckSettings
@@ -32,20 +32,15 @@ from gtm.monitor.checks.tls_expiry import SeenCertificates
 
 USER_AGENT = "gtm-health-check"
 BUSY_HANDSHAKES_PER_S = 50.0
-"""Above this rate of TLS checks, a process keeps connections and resumes sessions."""
-MAX_IDLE_CONNECTIONS = 8
-"""For each address. Some servers tie up a worker process for each idle connection."""
+"""Above this rate of TLS checks, a process resumes sessions."""
+MAX_CLOSES_PER_S = 100.0
+"""Above this rate of checks of one address and port, they close their connections with a reset.
+
+An ordinary close blocks one of about 28,000 local ports for a minute.
+"""
+_RATE_ROUNDING = 1e-9
 _DESIRED_DESCRIPTORS = 65_536
 _CONNECT_ERRORS = frozenset({errno.ECONNREFUSED, errno.EHOSTUNREACH, errno.ENETUNREACH, errno.ETIMEDOUT})
-_FAILURES = {
-    errno.ECONNREFUSED: "connect refused",
-    errno.ECONNRESET: "connection reset",
-    errno.EPIPE: "connection reset",
-    errno.ENOTCONN: "connection reset",
-    errno.EHOSTUNREACH: "no route to host",
-    errno.ENETUNREACH: "network unreachable",
-    errno.ETIMEDOUT: "connect timed out",
-}
 _WRONG_RESPONSE = "response lacks the expected data"
 _TLS_ALERT = b"\x15"
 
@@ -62,16 +57,14 @@ class SharedCheckResources:
         self.handshakes_per_s = 0.0
         # Hanging targets must leave descriptors for the process's store and listeners.
         self.free_connections = _raise_descriptor_limit() * 3 // 4
-        self.reserved_connections = self.free_connections // 3
-        """Kept connections leave this many free."""
-        self.idle_connections = Counter[str]()
-        """By address."""
+        self.checks_per_s: dict[tuple[str, int], float] = {}
+        """By address and port."""
 
-    def may_keep_connection(self, address: str) -> bool:
-        return (
-            self.free_connections > self.reserved_connections
-            and self.idle_connections[address] < MAX_IDLE_CONNECTIONS
-        )
+    def add_rate(self, address: str, port: int, checks_per_s: float, *, uses_tls: bool) -> None:
+        """Count a check. A negative rate removes it."""
+        self.handshakes_per_s += checks_per_s if uses_tls else 0.0
+        if (total := self.checks_per_s.pop((address, port), 0.0) + checks_per_s) > _RATE_ROUNDING:
+            self.checks_per_s[address, port] = total
 
 
 def request_identity(target: CheckTarget, address: str) -> Hashable:
@@ -92,7 +85,7 @@ def timeout_reason(check: HealthCheck) -> str:
 
 
 class AddressChecker:
-    """The checks of one IP address of a target. The caller must call `close`.
+    """The checks of one IP address of a target. Each opens a new connection. The caller must call `close`.
 
     `on_connection` gets the loop's time whenever the address accepts a connection.
     """
@@ -121,10 +114,8 @@ class AddressChecker:
             if target.check.uses_tls
             else None
         )
-        self._handshakes_per_s = 1 / target.check.interval if self._tls else 0.0
-        shared_state.handshakes_per_s += self._handshakes_per_s
+        shared_state.add_rate(address, self._port, 1 / self._check.interval, uses_tls=self.uses_tls)
         self._tcp_response = bytearray()
-        self._idle_connection: Connection | None = None
         self._sidecar_tls = None if self._tls else target.sidecar_tls
         self._uses_sidecar_tls = self._may_need_other_transport = False
         self._has_timed_out = False
@@ -136,24 +127,25 @@ class AddressChecker:
         """Whether the latest check passed, except for `tls.minValidity`."""
         self._connecting: tuple[Connection, float] | None = None
         """The connection that is being opened, and since when."""
-        self._request: tuple[list[tuple[str, str]], bool, bytes] | None = None
+        self._request: tuple[list[tuple[str, str]], bytes] | None = None
 
     @property
     def uses_tls(self) -> bool:
         return self._tls is not None
 
     def close(self) -> None:
-        """Close the kept connection, and stop counting this address towards the rate of handshakes."""
-        self._close_idle_connection()
+        """Stop counting this check towards the process's rates."""
         self._checker.certificates.forget(self)
-        self._checker.handshakes_per_s -= self._handshakes_per_s
+        self._checker.add_rate(self._address, self._port, -1 / self._check.interval, uses_tls=self.uses_tls)
 
     async def run(self) -> str | None:
         """Return None if the check passes, or else the reason. Raises LocalCheckError."""
         if self._forbidden_reason:
             raise LocalCheckError(self._forbidden_reason)
         with unexpected_errors_are_local():
-            failure = await self._run()
+            failure = await (
+                self._run_behind_sidecar() if self._sidecar_tls else self._attempt(self._connect_and_check)
+            )
         expiry = self._tls.min_validity_failure() if self._tls and failure is None else None
         self.fails_only_min_validity = expiry is not None
         return failure or expiry
@@ -161,17 +153,6 @@ class AddressChecker:
     def _record_chain(self, chain: ServerChain | None, server_name: str) -> None:
         host = "" if server_name == self._address else server_name
         self._checker.certificates.record(self, chain, self._address, host, self._check.interval)
-
-    async def _run(self) -> str | None:
-        if self._sidecar_tls:
-            return await self._run_behind_sidecar()
-        # Servers and firewalls drop idle connections, so only a new connection can fail a check.
-        if self._idle_connection and self._tls and self._is_busy and self._tls.is_fresh():
-            with suppress(LocalCheckError):
-                if await self._attempt(self._check_idle_connection) is None:
-                    return None
-        self._close_idle_connection()
-        return await self._attempt(self._connect_and_check)
 
     async def _run_behind_sidecar(self) -> str | None:
         """A policy can turn the sidecar's mutual TLS on or off at any time, and that must fail no check."""
@@ -186,11 +167,11 @@ class AddressChecker:
 
     async def _check_behind_sidecar(self, request_headers: list[tuple[str, str]]) -> None:
         self._may_need_other_transport = False
-        with closing(Connection(self._address, self._port)) as connection:
+        with closing(self._new_connection()) as connection:
             await self._connect(connection)
             if self._sidecar_tls and self._uses_sidecar_tls:
                 self._may_need_other_transport = True
-                await connection.start_tls(self._sidecar_tls(), self._address, None)
+                await connection.start_tls(self._sidecar_tls(), self._address)
                 self._may_need_other_transport = False
                 await self._exchange(connection, request_headers)
                 return
@@ -207,18 +188,9 @@ class AddressChecker:
                     _TLS_ALERT,
                 }
 
-    @property
-    def _is_busy(self) -> bool:
-        return self._checker.handshakes_per_s > BUSY_HANDSHAKES_PER_S
-
-    def _close_idle_connection(self) -> None:
-        if self._idle_connection:
-            self._idle_connection.close()
-            self._idle_connection = None
-            self._checker.free_connections += 1
-            self._checker.idle_connections[self._address] -= 1
-            if not self._checker.idle_connections[self._address]:
-                del self._checker.idle_connections[self._address]
+    def _new_connection(self) -> Connection:
+        rate = self._checker.checks_per_s.get((self._address, self._port), 0.0)
+        return Connection(self._address, self._port, closes_with_reset=rate > MAX_CLOSES_PER_S)
 
     async def _connect(self, connection: Connection) -> None:
         loop = asyncio.get_running_loop()
@@ -271,7 +243,7 @@ class AddressChecker:
                 if self._connecting:
                     self.connect_failure = ConnectFailure(self._connecting[1], reason, self._check.timeout)
                 return reason
-            reason = _failure_reason(error)
+            reason = failure_reason(error)
             if self._connecting and error.errno in _CONNECT_ERRORS:
                 connect_failure = ConnectFailure(self._connecting[1], reason)
         else:
@@ -302,15 +274,15 @@ class AddressChecker:
             await check_ping(self._address)
             return
         if self._tls is None:
-            with closing(Connection(self._address, self._port)) as connection:
+            with closing(self._new_connection()) as connection:
                 await self._connect(connection)
                 await self._exchange(connection, request_headers)
             return
-        checker, is_busy = self._checker, self._is_busy
+        is_busy = self._checker.handshakes_per_s > BUSY_HANDSHAKES_PER_S
+        self._tls.read_files()
         offers = self._tls.offers(is_handshake_rate_high=is_busy)
         for offer in offers:
-            connection = Connection(self._address, self._port)
-            try:
+            with closing(self._new_connection()) as connection:
                 await self._connect(connection)
                 try:
                     await self._handshake(self._tls, connection, offer, is_busy=is_busy)
@@ -318,44 +290,20 @@ class AddressChecker:
                     if offer is offers[-1]:
                         raise
                     continue
-                may_keep = is_busy and checker.may_keep_connection(self._address)
                 try:
-                    is_open = await self._exchange(connection, request_headers, keep_alive=may_keep)
-                    if is_open and checker.may_keep_connection(self._address):
-                        connection.pause()
-                        self._idle_connection = connection
-                        checker.free_connections -= 1
-                        checker.idle_connections[self._address] += 1
+                    await self._exchange(connection, request_headers)
                 finally:
-                    self._tls.finish(save_session=self._idle_connection is None)
+                    self._tls.save_session()
                 return
-            finally:
-                if connection is not self._idle_connection:
-                    connection.close()
 
-    async def _check_idle_connection(self, request_headers: list[tuple[str, str]]) -> None:
-        # A server that has closed its listener may still serve its old connections.
-        with closing(Connection(self._address, self._port)) as new_connection:
-            await self._connect(new_connection)
-        self._handshakes.leave(self)
-        if self._idle_connection and await self._exchange(
-            self._idle_connection, request_headers, keep_alive=True
-        ):
-            self._idle_connection.pause()
-        else:
-            self._close_idle_connection()
-
-    async def _exchange(
-        self, connection: Connection, request_headers: list[tuple[str, str]], *, keep_alive: bool = False
-    ) -> bool:
-        """Run the protocol's request, and return whether the connection can be kept."""
+    async def _exchange(self, connection: Connection, request_headers: list[tuple[str, str]]) -> None:
+        """Run the protocol's request."""
         try:
             match self._check.protocol:
                 case "HTTP" | "HTTPS":
-                    request = self._prepared_request(request_headers, keep_alive=keep_alive)
-                    return await send_request(
-                        connection, self._check, request, keep_alive=keep_alive, on_head=self._record_head
-                    )
+                    response = await send_request(connection, self._prepared_request(request_headers))
+                    self.last_response = _result_of(response.head)
+                    await self._evaluate(response)
                 case "GRPC":
                     from gtm.monitor.checks.grpc_health import check_grpc  # slow to import
 
@@ -371,16 +319,14 @@ class AddressChecker:
                 raise
             # A parser's error may quote the response, so only its type is shown.
             raise CheckFailedError(f"unreadable response: {type(error).__name__}") from None
-        return False
 
-    def _prepared_request(self, headers: list[tuple[str, str]], *, keep_alive: bool) -> bytes:
-        if self._request is None or self._request[0] != headers or self._request[1] != keep_alive:
-            request = encode_request(self._check, self._authority, headers, keep_alive=keep_alive)
-            self._request = headers, keep_alive, request
-        return self._request[2]
+    def _prepared_request(self, headers: list[tuple[str, str]]) -> bytes:
+        if self._request is None or self._request[0] != headers:
+            self._request = headers, encode_request(self._check.path, self._authority, headers)
+        return self._request[1]
 
-    def _record_head(self, head: h11.Response) -> None:
-        self.last_response = _result_of(head)
+    async def _evaluate(self, response: ResponseReader) -> None:
+        await require_expected(response, self._check)
 
 
 class HttpResult(NamedTuple):
@@ -406,7 +352,7 @@ def _interned_result(status: int, header_names: tuple[bytes, ...]) -> HttpResult
 
 
 class HttpRequester(AddressChecker):
-    """Makes a check's request for a caller that evaluates the response. It keeps no connection open."""
+    """Makes a check's request for a caller that evaluates the response."""
 
     async def request(self) -> HttpResult:
         """Raises LocalCheckError."""
@@ -422,15 +368,8 @@ class HttpRequester(AddressChecker):
             demands_client_certificate=failure == CLIENT_CERTIFICATE_REQUIRED,
         )
 
-    async def _exchange(
-        self, connection: Connection, request_headers: list[tuple[str, str]], *, keep_alive: bool = False
-    ) -> bool:
-        del keep_alive
-        head, _ = await request_head(
-            connection, self._check, self._authority, request_headers, keep_alive=False
-        )
-        self._record_head(head)
-        return False
+    async def _evaluate(self, response: ResponseReader) -> None:
+        """Accept every response."""
 
 
 async def _check_tcp(connection: Connection, check: HealthCheck, received: bytearray) -> None:
@@ -460,21 +399,6 @@ def _authority(target: CheckTarget) -> str:
 
 def _host_of(authority: str) -> str:
     return authority[1:].partition("]")[0] if authority.startswith("[") else authority.partition(":")[0]
-
-
-def _failure_reason(error: OSError) -> str:
-    """Describe the target's failure. Raises LocalCheckError if the error is not the target's."""
-    if isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError | ssl.SSLSyscallError):
-        return "TLS: connection closed"
-    if isinstance(error, ssl.SSLError):
-        name = getattr(error, "reason", None) or "error"
-        if name in {"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"}:
-            return "not a TLS response"
-        return f"TLS: {name.lower().replace('_', ' ')}"
-    raise_if_local(error)
-    if reason := _FAILURES.get(error.errno or 0):
-        return CheckFailure(reason, FailureKind.NO_RESPONSE)
-    return error.strerror or type(error).__name__
 
 
 def _raise_descriptor_limit() -> int:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One non-blocking TCP or TLS connection of a check.
+"""The TCP and TLS client of all health checks and probes.
 
 An asyncio transport costs more CPU and memory per connection, and cannot resume a TLS session.
 """
@@ -9,28 +9,36 @@ import errno
 import os
 import socket
 import ssl
+import struct
 from contextlib import suppress
 
 from gtm.monitor.checks.target import CheckFailedError, LocalCheckError
 from gtm.monitor.checks.tls_chain import peer_certificates
-from gtm.monitor.checks.tls_session import TlsSession, resume_session
 
-CLIENT_CERTIFICATE_REQUIRED = "TLS: the server requires a client certificate"
+CLIENT_CERTIFICATE_REQUIRED = "TLS: the server requires a valid client certificate"
 _READ_BYTES = 4096
 _MAX_RECEIVED_BYTES = 256 * 1024
 _CERTIFICATE_ALERTS = ("ALERT_CERTIFICATE_REQUIRED", "ALERT_BAD_CERTIFICATE", "ALERT_HANDSHAKE_FAILURE")
+_NO_LINGER = struct.pack("ii", 1, 0)
 
 
 class Connection:
-    """Connects to an IP address. Methods raise OSError. The caller must call `close`."""
+    """Connects to an IP address. Methods raise OSError. The caller must call `close`.
 
-    def __init__(self, address: str, port: int) -> None:
+    With `closes_with_reset`, the local port is free at once, instead of after a minute in TIME_WAIT.
+    """
+
+    def __init__(self, address: str, port: int, *, closes_with_reset: bool = False) -> None:
         self._loop = asyncio.get_running_loop()
         self._peer = (address, port)
-        self._socket = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
+        self.socket = socket.socket(socket.AF_INET6 if ":" in address else socket.AF_INET)
+        self.socket.setblocking(False)
+        if closes_with_reset:
+            self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _NO_LINGER)
+        self._tls: ssl.SSLObject | None = None
         self._received_bytes = 0
         self._waiter: asyncio.Future[None] | None = None
-        self._reader_descriptor: int | None = None
+        self._is_reading = False
         self.first_byte = b""
 
     @property
@@ -41,121 +49,126 @@ class Connection:
     def is_connected(self) -> bool:
         """Ask the kernel, which completes a TCP handshake even while the event loop is busy."""
         try:
-            self._socket.getpeername()
+            self.socket.getpeername()
         except OSError:
             return False
         return True
 
     async def connect(self) -> None:
         """Complete the TCP handshake."""
-        self._socket.setblocking(False)
-        self._socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        code = self._socket.connect_ex(self._peer)
-        if code == errno.ENETUNREACH and self._socket.family == socket.AF_INET6:
+        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        code = self.socket.connect_ex(self._peer)
+        if code == errno.ENETUNREACH and self.socket.family == socket.AF_INET6:
             raise LocalCheckError("no IPv6 route")
         if code == errno.EINPROGRESS:
             await self._ready(for_writing=True)
-            code = self._socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
+            code = self.socket.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR)
         if code:
             raise OSError(code, os.strerror(code))
 
     async def start_tls(
-        self, context: ssl.SSLContext, server_name: str, session: TlsSession | None
-    ) -> ssl.SSLSocket:
-        """Complete the TLS handshake. The result is only for inspecting the session."""
-        self._socket = tls = context.wrap_socket(
-            self._socket, server_hostname=server_name, do_handshake_on_connect=False
-        )
-        if session is not None:
-            resume_session(tls, session)
+        self, context: ssl.SSLContext, server_name: str | None, session: ssl.SSLSession | None = None
+    ) -> ssl.SSLObject:
+        """Make the TLS handshake, whose last message leaves with the first `send`, `receive` or `close`.
+
+        The result is only for inspecting the session.
+        """
+        self._incoming, self._outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
+        self._tls = tls = context.wrap_bio(self._incoming, self._outgoing, False, server_name, session)
         while True:
             try:
                 tls.do_handshake()
-            except (ssl.SSLWantReadError, ssl.SSLWantWriteError) as error:
-                await self._ready(for_writing=isinstance(error, ssl.SSLWantWriteError))
+            except ssl.SSLWantReadError:
+                pass
             except ssl.SSLError as error:
                 if session is None:  # An offered session already has the server's certificates.
-                    self._raise_if_certificate_required(error)
+                    _raise_if_certificate_required(tls, error)
                 raise
             else:
                 return tls
+            await self._exchange_records()
 
     async def send(self, data: bytes) -> None:
-        while data:
-            try:
-                data = data[self._socket.send(data) :]
-            except (BlockingIOError, ssl.SSLWantWriteError, ssl.SSLWantReadError) as error:
-                await self._ready(for_writing=not isinstance(error, ssl.SSLWantReadError))
-            except (ConnectionError, ssl.SSLEOFError):
-                if isinstance(self._socket, ssl.SSLSocket):
-                    self._read_alert()
-                raise
+        if self._tls:
+            if data:
+                self._tls.write(data)
+            data = self._outgoing.read()
+        await self._write(data)
 
     async def receive(self) -> bytes:
         """Return the next few bytes, or none at the end. Other tasks run first, however fast the peer is."""
         if self._received_bytes > _MAX_RECEIVED_BYTES:
             raise CheckFailedError("response too large")
-        if isinstance(self._socket, ssl.SSLSocket) and self._socket.pending():
-            await asyncio.sleep(0)
-        else:
-            await self._ready(for_writing=False)
-        while True:
-            try:
-                data = self._socket.recv(_READ_BYTES)
-            except (BlockingIOError, ssl.SSLWantReadError, ssl.SSLWantWriteError) as error:
-                await self._ready(for_writing=isinstance(error, ssl.SSLWantWriteError))
-            except ssl.SSLError as error:
-                self._raise_if_certificate_required(error)
-                raise
-            else:
-                self._received_bytes += len(data)
-                self.first_byte = self.first_byte or data[:1]
-                return data
+        data = await (self._decrypt(self._tls) if self._tls else self._read())
+        self._received_bytes += len(data)
+        self.first_byte = self.first_byte or data[:1]
+        return data
 
     def pause(self) -> None:
-        """Stay open and idle until the next check."""
+        """Stay open and idle until the next probe."""
         self._stop_reading()
         self._received_bytes = 0
-        self._waiter = None
 
     def close(self) -> None:
         """Close without waiting for the peer."""
         self._stop_reading()
-        if isinstance(self._socket, ssl.SSLSocket):
+        if self._tls:
             # Without a close_notify alert, OpenSSL discards the session.
-            with suppress(OSError, ValueError):
-                self._socket.unwrap()
-        self._socket.close()
+            with suppress(ssl.SSLError):
+                self._tls.unwrap()
+            with suppress(OSError):
+                self.socket.send(self._outgoing.read())
+        self.socket.close()
 
-    def _read_alert(self) -> None:
-        """In TLS 1.3, the server rejects a client after the handshake, and may close before the request."""
-        try:
-            self._socket.recv(1)
-        except ssl.SSLError as error:
-            self._raise_if_certificate_required(error)
+    async def _decrypt(self, tls: ssl.SSLObject) -> bytes:
+        if tls.pending() or self._incoming.pending:
+            await asyncio.sleep(0)
+        elif not self._incoming.eof:
+            await self._exchange_records()
+        while True:
+            try:
+                return tls.read(_READ_BYTES)
+            except ssl.SSLWantReadError:
+                pass
+            except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
+                return b""
+            except ssl.SSLError as error:  # In TLS 1.3, a server rejects a client after the handshake.
+                _raise_if_certificate_required(tls, error)
+                raise
+            await self._exchange_records()
 
-    def _raise_if_certificate_required(self, error: ssl.SSLError) -> None:
-        """TLS 1.2 has no alert of its own for this (RFC 5246, 7.4.6).
+    async def _exchange_records(self) -> None:
+        await self._write(self._outgoing.read())
+        if data := await self._read(4 * _READ_BYTES):
+            self._incoming.write(data)
+        else:
+            self._incoming.write_eof()
 
-        A server that has sent its certificate has accepted the client's versions and ciphers, though.
-        """
-        if (
-            isinstance(self._socket, ssl.SSLSocket)
-            and (getattr(error, "reason", None) or "").endswith(_CERTIFICATE_ALERTS)
-            and peer_certificates(self._socket, is_verified=False)
-        ):
-            raise CheckFailedError(CLIENT_CERTIFICATE_REQUIRED) from None
+    async def _write(self, data: bytes) -> None:
+        while data:
+            try:
+                data = data[self.socket.send(data) :]
+            except BlockingIOError:
+                await self._ready(for_writing=True)
+
+    async def _read(self, max_bytes: int = _READ_BYTES) -> bytes:
+        while True:
+            await self._ready(for_writing=False)
+            try:
+                return self.socket.recv(max_bytes)
+            except BlockingIOError:
+                continue
 
     async def _ready(self, *, for_writing: bool) -> None:
         """Wait until the socket is ready. The reader stays registered, which saves system calls."""
-        descriptor = self._socket.fileno()
+        descriptor = self.socket.fileno()
         self._waiter = self._loop.create_future()
         if for_writing:
             self._stop_reading()
             self._loop.add_writer(descriptor, self._wake)
-        elif self._reader_descriptor is None:
+        elif not self._is_reading:
             self._loop.add_reader(descriptor, self._wake)
-            self._reader_descriptor = descriptor
+            self._is_reading = True
         try:
             await self._waiter
         finally:
@@ -167,6 +180,16 @@ class Connection:
             self._waiter.set_result(None)
 
     def _stop_reading(self) -> None:
-        if self._reader_descriptor is not None:
-            self._loop.remove_reader(self._reader_descriptor)
-            self._reader_descriptor = None
+        if self._is_reading:
+            self._loop.remove_reader(self.socket.fileno())
+            self._is_reading = False
+
+
+def _raise_if_certificate_required(tls: ssl.SSLObject, error: ssl.SSLError) -> None:
+    """TLS 1.2 has no alert of its own for this (RFC 5246, 7.4.6).
+
+    A server that has sent its certificate has accepted the client's versions and ciphers, though.
+    """
+    is_alert = (getattr(error, "reason", None) or "").endswith(_CERTIFICATE_ALERTS)
+    if is_alert and peer_certificates(tls, is_verified=False):
+        raise CheckFailedError(CLIENT_CERTIFICATE_REQUIRED) from None

@@ -4,11 +4,11 @@
 import asyncio
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from functools import lru_cache
+from functools import cached_property, lru_cache
 
 import h11
 
-from gtm.monitor.checks.target import CheckFailedError
+from gtm.monitor.checks.target import CheckFailedError, closed_without_response
 
 _MAX_HEAD_BYTES = 64 * 1024
 _MAX_INTERIM_RESPONSES = 10
@@ -20,12 +20,6 @@ def response_parser() -> h11.Connection:
     parser = h11.Connection(h11.CLIENT, _MAX_HEAD_BYTES)
     parser.send(_REQUEST)
     return parser
-
-
-def complete_head(received: bytes) -> h11.Response | None:
-    """Return the final status and headers, if the data starts with all of them and they are well-formed."""
-    head, end, _ = received.partition(b"\r\n\r\n")
-    return _parse_head(head + end) if end else None
 
 
 @lru_cache(maxsize=256)
@@ -42,14 +36,32 @@ def _parse_head(head: bytes) -> h11.Response | None:
 class ResponseReader:
     """Reads one response. `receive` returns the next bytes, or none at the end."""
 
-    def __init__(self, receive: Callable[[], Awaitable[bytes]], first_bytes: bytes | None = None) -> None:
-        self._receive = receive
-        self._parser = response_parser()
-        if first_bytes is not None:
-            self._parser.receive_data(first_bytes)
+    head: h11.Response
+    """The final status and headers, after `read_head`."""
 
-    async def head(self) -> h11.Response:
-        """Return the final status and headers. Raises CheckFailedError, or EOFError if nothing arrives."""
+    def __init__(self, receive: Callable[[], Awaitable[bytes]]) -> None:
+        self._receive = receive
+        self._first_bytes = b""
+        self._has_cached_head = False
+
+    async def read_head(self) -> None:
+        """Raises CheckFailedError."""
+        self._first_bytes = await self._receive()
+        text, end, _ = self._first_bytes.partition(b"\r\n\r\n")
+        cached_head = _parse_head(text + end) if end else None
+        self.head = cached_head or await self._parse_in_pieces()
+        self._has_cached_head = cached_head is not None
+
+    @cached_property
+    def _parser(self) -> h11.Connection:
+        """Most checks read no body, and then need no parser."""
+        parser = response_parser()
+        parser.receive_data(self._first_bytes)
+        if self._has_cached_head:
+            parser.next_event()
+        return parser
+
+    async def _parse_in_pieces(self) -> h11.Response:
         for _ in range(_MAX_INTERIM_RESPONSES):
             received = bytearray(self._parser.trailing_data[0])
             try:
@@ -86,7 +98,7 @@ class ResponseReader:
 def _status_only(received: bytearray) -> h11.Response:
     """Ignore malformed or missing headers, because health endpoints are often a few lines of script."""
     if not received:
-        raise EOFError
+        raise closed_without_response()
     if len(received) > _MAX_HEAD_BYTES:
         raise CheckFailedError("response headers too large")
     status_line, line_break, _ = received.partition(b"\n")

@@ -1,13 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Recognizes the errors of the checking process itself, which must never count as a target's failure."""
+"""Tells a target's failures from the errors of the checking process, which must never count against it."""
 
 import errno
 import socket
+import ssl
 import traceback
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 
+from gtm.model.check_failure import CheckFailure, FailureKind
 from gtm.monitor.checks.target import LocalCheckError
 
 NO_DESCRIPTORS = "out of file descriptors"
@@ -25,6 +27,32 @@ _LOCAL_ERRORS = {
     errno.EAFNOSUPPORT: "IPv6 is disabled",
     errno.EPERM: "a local policy forbids the connection",
 }
+_FAILURES = {
+    errno.ECONNREFUSED: "connect refused",
+    errno.ECONNRESET: "connection reset",
+    errno.EPIPE: "connection reset",
+    errno.ENOTCONN: "connection reset",
+    errno.EHOSTUNREACH: "no route to host",
+    errno.ENETUNREACH: "network unreachable",
+    errno.ETIMEDOUT: "connect timed out",
+}
+
+
+def failure_reason(error: OSError) -> str:
+    """Describe the target's failure. Raises LocalCheckError if the error is not the target's."""
+    if isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError | ssl.SSLSyscallError):
+        return "TLS: connection closed"
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"TLS: {error.strerror or error}"
+    if isinstance(error, ssl.SSLError):
+        name = getattr(error, "reason", None) or "error"
+        if name in {"WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE"}:
+            return "not a TLS response"
+        return f"TLS: {name.lower().replace('_', ' ')}"
+    raise_if_local(error)
+    if reason := _FAILURES.get(error.errno or 0):
+        return CheckFailure(reason, FailureKind.NO_RESPONSE)
+    return error.strerror or type(error).__name__
 
 
 def raise_if_local(error: OSError) -> None:

@@ -20,4 +20,4 @@ class CheckSettings(SettingsPart):
     Link-local addresses are always excluded.
     """
     secrets_dir: SettingsRelativePath | None = None
-    """Directory of the files that `valueFile` and `tls.caFile` may name. By default, checks read no file."""
+    """Directory of the files that `valueFile` and `tls` may name. By default, checks read no file."""

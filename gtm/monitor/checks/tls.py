@@ -3,6 +3,7 @@
 
 import math
 import ssl
+import sys
 import time
 from collections.abc import Callable
 from enum import IntEnum
@@ -12,13 +13,14 @@ from random import SystemRandom
 from gtm.model.document.health_check import HealthCheck, HealthCheckTls, pem_certificates
 from gtm.model.syntax.quantity import render_duration
 from gtm.monitor.checks.connection import Connection
-from gtm.monitor.checks.secret_files import SecretFiles
+from gtm.monitor.checks.secret_files import KeyPair, SecretFiles
 from gtm.monitor.checks.target import CheckFailedError, LocalCheckError
 from gtm.monitor.checks.tls_chain import ServerChain, peer_chain
-from gtm.monitor.checks.tls_session import TlsSession, session_of
 
 MAX_SESSION_AGE_S = 120.0
-"""How long a resumed session or a kept connection can hide a replaced certificate."""
+"""How long a resumed session can hide a replaced certificate."""
+RESUMES_SESSIONS = sys.version_info >= (3, 12, 8) and sys.version_info[:3] != (3, 13, 0)
+"""Other versions of CPython leak each session: https://github.com/python/cpython/issues/116810."""
 _RETRY_CHEAPER_OFFER_S = 600.0
 _EXPIRED = 10
 _VERIFY_FAILURES = {
@@ -54,20 +56,24 @@ class TlsClient:
         self._settings = check.tls or HealthCheckTls()
         self._alpn = {"GRPC": "h2", "HTTPS": "http/1.1"}.get(check.protocol)
         self._server_name = self._settings.server_name or default_server_name
-        # A resumed TLS 1.2 session has no forward secrecy, so it carries no secrets.
-        self._cheapest_offer = (
-            TlsVersionAndCurveOffer.P256
-            if any(header.value_file for header in check.headers)
-            else TlsVersionAndCurveOffer.TLS12_P256
-        )
+        self._cheapest_offer = _cheapest_offer(check)
+        self._ca = self._settings.ca
+        self._key_pair: KeyPair | None = None
         self._offer = self._cheapest_offer
         self._offer_until = 0.0
-        self._session: tuple[ssl.SSLContext, TlsSession] | None = None
+        self._session: tuple[ssl.SSLContext, ssl.SSLSession] | None = None
         self._session_until = 0.0
-        self._new_session_socket: ssl.SSLSocket | None = None
+        self._unsaved: ssl.SSLObject | None = None
         self._chain: ServerChain | None = None
         self._recheck_at_s = math.inf
         """The Unix time at which the chain becomes overdue or expires, unless it has been replaced."""
+
+    def read_files(self) -> None:
+        """Call this before each check. Raises LocalCheckError."""
+        if self._settings.ca_file:
+            self._ca = self._secrets.read_ca(self._settings.ca_file)
+        if self._settings.cert_file and self._settings.key_file:
+            self._key_pair = self._secrets.read_key_pair(self._settings.cert_file, self._settings.key_file)
 
     def offers(self, *, is_handshake_rate_high: bool) -> list[TlsVersionAndCurveOffer]:
         """Return the offers to try in turn. A process that is not busy makes only ordinary handshakes."""
@@ -80,11 +86,10 @@ class TlsClient:
         self, connection: Connection, offer: TlsVersionAndCurveOffer, *, is_handshake_rate_high: bool
     ) -> None:
         """Start TLS and check the certificate. Raises OSError, CheckFailedError or LocalCheckError."""
-        ca = self._secrets.read_ca(self._settings.ca_file) if self._settings.ca_file else self._settings.ca
-        context = _context(ca, self._settings.insecure_skip_verify, self._alpn, offer)
+        context = _context(self._ca, self._settings.insecure_skip_verify, self._alpn, offer, self._key_pair)
         saved_session, self._session = self._session, None
         now = time.monotonic()
-        if not (saved_session and saved_session[0] is context and is_handshake_rate_high and self.is_fresh()):
+        if not (saved_session and saved_session[0] is context and self._is_fresh()):
             saved_session = None
         try:
             tls = await connection.start_tls(
@@ -102,9 +107,9 @@ class TlsClient:
             self._session = saved_session
             return
         self._inspect(peer_chain(tls))
-        self._new_session_socket = tls if is_handshake_rate_high else None
+        self._unsaved = tls if is_handshake_rate_high and RESUMES_SESSIONS else None
 
-    def is_fresh(self) -> bool:
+    def _is_fresh(self) -> bool:
         """Return whether a check may still rely on the certificate of the last full handshake."""
         return (
             time.monotonic() < self._session_until
@@ -112,12 +117,11 @@ class TlsClient:
             and not self.min_validity_failure()
         )
 
-    def finish(self, *, save_session: bool) -> None:
+    def save_session(self) -> None:
         """Call this after the response, because TLS 1.3 sends its session tickets after the handshake."""
-        tls, self._new_session_socket = self._new_session_socket, None
-        if tls is not None:
-            if save_session and (session := session_of(tls)) is not None:
-                self._session = tls.context, session
+        tls, self._unsaved = self._unsaved, None
+        if tls is not None and (session := tls.session) is not None:
+            self._session = tls.context, session
             # The random age spreads the full handshakes of addresses that started together.
             self._session_until = time.monotonic() + MAX_SESSION_AGE_S * SystemRandom().uniform(0.5, 1)
 
@@ -149,6 +153,19 @@ class TlsClient:
                 raise CheckFailedError(_VERIFY_FAILURES[_EXPIRED])
 
 
+def _cheapest_offer(check: HealthCheck) -> TlsVersionAndCurveOffer:
+    if check.tls and check.tls.cert_file:  # Its key may need another curve.
+        return TlsVersionAndCurveOffer.SYSTEM_DEFAULT
+    # A resumed TLS 1.2 session has no forward secrecy, so it carries no secrets.
+    has_secrets = any(header.value_file for header in check.headers)
+    return TlsVersionAndCurveOffer.P256 if has_secrets else TlsVersionAndCurveOffer.TLS12_P256
+
+
+def unverified_context(offer: TlsVersionAndCurveOffer) -> ssl.SSLContext:
+    """Return a shared context that accepts any certificate."""
+    return _context(None, True, "http/1.1", offer)
+
+
 def browser_context(ca_pem: str | None) -> ssl.SSLContext:
     """Return a new context that ignores the common name, as browsers do. Raises LocalCheckError."""
     context = _new_context(ca_pem, False, "http/1.1", TlsVersionAndCurveOffer.SYSTEM_DEFAULT)
@@ -157,10 +174,16 @@ def browser_context(ca_pem: str | None) -> ssl.SSLContext:
 
 
 def _new_context(
-    ca_pem: str | None, skip_verify: bool, alpn: str | None, offer: TlsVersionAndCurveOffer
+    ca_pem: str | None,
+    skip_verify: bool,
+    alpn: str | None,
+    offer: TlsVersionAndCurveOffer,
+    key_pair: KeyPair | None = None,
 ) -> ssl.SSLContext:
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.options |= ssl.OP_NO_RENEGOTIATION
+    if key_pair:
+        key_pair.load_into(context)
     if alpn:
         context.set_alpn_protocols([alpn])
     if offer < TlsVersionAndCurveOffer.SYSTEM_DEFAULT:

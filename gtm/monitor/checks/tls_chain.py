@@ -12,6 +12,7 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import lru_cache
 from itertools import islice
 from typing import NamedTuple
 
@@ -92,6 +93,7 @@ def peer_certificates(tls: ssl.SSLSocket | ssl.SSLObject, *, is_verified: bool) 
     return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain]
 
 
+@lru_cache(maxsize=1024)
 def _parse(der: bytes) -> ChainCertificate | None:
     with suppress(ValueError, IndexError, StopIteration):
         _, certificate = next(_elements(der))

@@ -6,26 +6,27 @@ get a new connection each time, with unverified TLS or plaintext. External load 
 """
 
 import asyncio
+import socket
 import ssl
 import time
 from collections.abc import Awaitable, Callable
+from contextlib import ExitStack, closing, suppress
 from dataclasses import replace
-from functools import cache
 
-from gtm.model.errors import WireError
+from gtm.model.syntax.ip_prefix import is_address
+from gtm.monitor.checks.connection import Connection
 from gtm.monitor.checks.deadline import stall_meter
+from gtm.monitor.checks.http import encode_request, send_request
 from gtm.monitor.checks.http_response import ResponseReader
-from gtm.monitor.checks.local_errors import raise_if_local, unexpected_errors_are_local
-from gtm.monitor.checks.target import CheckFailedError, LocalCheckError
+from gtm.monitor.checks.local_errors import failure_reason, unexpected_errors_are_local
+from gtm.monitor.checks.target import CheckFailedError, LocalCheckError, unexpected_status
+from gtm.monitor.checks.tls import TlsVersionAndCurveOffer, unverified_context
 from gtm.monitor.checks.tls_chain import ServerChain, peer_chain
 from gtm.monitor.witness.targets import LoadBalancerPort
 from gtm.monitor.witness.votes import WitnessProbeResult
 
 READY_PATH = "/.gtm/ready"
 HANDSHAKE_EVERY_S = 300.0
-
-_READ_BYTES = 16384
-_ReaderAndWriter = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 
 
 class ReadyConnection:
@@ -39,7 +40,7 @@ class ReadyConnection:
         self._port = port
         self._server_name = server_name
         self._context = context
-        self._stream: _ReaderAndWriter | None = None
+        self._connection: Connection | None = None
         self._opened_at = 0.0
 
     async def probe(self, timeout_s: float) -> WitnessProbeResult:
@@ -47,23 +48,27 @@ class ReadyConnection:
         return await _run_probe(self._probe, timeout_s, self.close)
 
     def close(self) -> None:
-        if self._stream:
-            self._stream[1].transport.abort()
-            self._stream = None
+        if self._connection:
+            self._connection.close()
+            self._connection = None
 
     async def _probe(self) -> float:
-        is_fresh = time.monotonic() - self._opened_at < HANDSHAKE_EVERY_S
-        if self._stream and is_fresh and not self._stream[1].is_closing():
-            try:
-                return await request_readiness(self._stream, self._server_name)
-            except (OSError, EOFError):
-                pass  # the idle connection was closed: reconnect before counting a failure
+        if self._connection and time.monotonic() - self._opened_at < HANDSHAKE_EVERY_S:
+            with suppress(OSError, CheckFailedError):  # Only a new connection can fail a probe.
+                return await self._request(self._connection)
         self.close()
-        self._stream = await asyncio.open_connection(
-            self._address, self._port, ssl=self._context, server_hostname=self._server_name
-        )
+        self._connection = connection = await _connect(self._address, self._port)
+        await connection.start_tls(self._context, self._server_name)
         self._opened_at = time.monotonic()
-        return await request_readiness(self._stream, self._server_name)
+        return await self._request(connection)
+
+    async def _request(self, connection: Connection) -> float:
+        elapsed_s, response = await _request_readiness(connection, self._server_name)
+        if await response.drain():
+            connection.pause()
+        else:
+            self.close()
+        return elapsed_s
 
 
 class PublicProbe:
@@ -97,11 +102,11 @@ class PublicProbe:
         tries_p256 = self._is_tls and self._may_accept_p256
         if tries_p256:
             try:
-                return await self._probe_once(_unverified_context("prime256v1"))
+                return await self._probe_once(unverified_context(TlsVersionAndCurveOffer.P256))
             except (ssl.SSLError, ConnectionResetError):
                 pass  # the curve is the cause only if the default offer succeeds
         try:
-            elapsed_s = await self._probe_once(_unverified_context())
+            elapsed_s = await self._probe_once(unverified_context(TlsVersionAndCurveOffer.SYSTEM_DEFAULT))
             self._is_tls = True
             if tries_p256:
                 self._may_accept_p256 = False
@@ -111,13 +116,13 @@ class PublicProbe:
         return elapsed_s
 
     async def _probe_once(self, context: ssl.SSLContext | None) -> float:
-        stream = await asyncio.open_connection(self._address, self._port, ssl=context)
-        try:
+        with closing(await _connect(self._address, self._port)) as connection:
+            server_name = None if is_address(self._address) else self._address
+            tls = await connection.start_tls(context, server_name) if context else None
             if self.on_chain:
-                self.on_chain(peer_chain(stream[1].get_extra_info("ssl_object")) if context else None)
-            return await request_readiness(stream, self._address)
-        finally:
-            stream[1].transport.abort()
+                self.on_chain(peer_chain(tls) if tls else None)
+            elapsed_s, _ = await _request_readiness(connection, self._address)
+            return elapsed_s
 
 
 class LoadBalancerTcpProbe:
@@ -141,43 +146,38 @@ class LoadBalancerTcpProbe:
 
     async def _probe(self) -> float:
         started_at = time.monotonic()
-        _, writer = await asyncio.open_connection(self._address, self._port.number)
-        elapsed_s = time.monotonic() - started_at
-        writer.transport.abort()
-        return elapsed_s
+        with closing(await _connect(self._address, self._port.number)):
+            return time.monotonic() - started_at
 
 
-@cache
-def _unverified_context(only_curve: str | None = None) -> ssl.SSLContext:
-    # The probe tests reachability, so the certificate is not verified. The context is cached because creating
-    # it takes as long as the rest of a probe.
-    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    context.check_hostname = False
-    context.verify_mode = ssl.CERT_NONE
-    context.set_alpn_protocols(["http/1.1"])
-    if only_curve:
-        context.set_ecdh_curve(only_curve)
-    return context
+async def _connect(host: str, port: int) -> Connection:
+    """Return a connection to the first address of a host that accepts one. Raises OSError."""
+    addresses = [host]
+    if not is_address(host):
+        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        addresses = [str(entry[4][0]) for entry in found]
+    for address in addresses[:-1]:
+        with suppress(OSError):
+            return await _connect_to_address(address, port)
+    return await _connect_to_address(addresses[-1], port)
 
 
-async def request_readiness(stream: _ReaderAndWriter, host_header: str) -> float:
-    """Return the response time in seconds. Raises OSError, EOFError or WireError unless the status is 200."""
-    reader, writer = stream
+async def _connect_to_address(address: str, port: int) -> Connection:
+    with ExitStack() as on_failure:
+        connection = on_failure.enter_context(closing(Connection(address, port)))
+        await connection.connect()
+        on_failure.pop_all()
+    return connection
+
+
+async def _request_readiness(connection: Connection, host_header: str) -> tuple[float, ResponseReader]:
+    """Return the response time in seconds. Raises OSError or CheckFailedError unless the status is 200."""
+    request = encode_request(READY_PATH, host_header, [("User-Agent", "gtm-witness")], keep_alive=True)
     sent_at = time.monotonic()
-    writer.write(
-        f"GET {READY_PATH} HTTP/1.1\r\nHost: {host_header}\r\nUser-Agent: gtm-witness\r\n\r\n".encode()
-    )
-    response = ResponseReader(lambda: reader.read(_READ_BYTES))
-    try:
-        head = await response.head()
-    except CheckFailedError as error:
-        raise WireError(str(error)) from None
-    elapsed_s = time.monotonic() - sent_at
-    if head.status_code != 200:
-        raise WireError(f"HTTP {head.status_code}")
-    if not await response.drain():
-        writer.transport.abort()
-    return elapsed_s
+    response = await send_request(connection, request)
+    if response.head.status_code != 200:
+        raise unexpected_status(response.head.status_code)
+    return time.monotonic() - sent_at, response
 
 
 async def _run_probe(
@@ -199,17 +199,10 @@ async def _attempt(measure_rtt_s: Callable[[], Awaitable[float]], timeout_s: flo
             elapsed_s = await measure_rtt_s()
     except TimeoutError:
         reason = f"timeout after {timeout_s:g}s"
-    except EOFError:
-        reason = "connection closed without a response"
-    except ssl.SSLCertVerificationError as error:
-        reason = f"TLS: {error.strerror or error}"
-    except ssl.SSLError as error:
-        reason = f"TLS: {error.reason or error}"
-    except WireError as error:
+    except CheckFailedError as error:
         reason = str(error)
     except OSError as error:
-        raise_if_local(error)
-        reason = (error.strerror or type(error).__name__).lower()
+        reason = str(failure_reason(error))
     except (ValueError, ArithmeticError) as error:
         reason = f"invalid address: {error}"  # reported addresses are untrusted
     else:

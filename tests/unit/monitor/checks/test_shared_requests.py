@@ -1,16 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which checks share a request, and how many connections stay open, against real servers."""
+"""Which checks share a request, against real servers."""
 
 import pytest
 
 from gtm.model.document.health_check import HealthCheck
-from gtm.monitor.checks.checker import MAX_IDLE_CONNECTIONS, request_identity
+from gtm.monitor.checks.checker import request_identity
 from gtm.monitor.checks.scheduler import CheckScheduler
 from gtm.monitor.checks.settings import CheckSettings
 from gtm.monitor.checks.target import CheckTarget
-from tests.support.checked_servers import Ca, Site, server_context
+from tests.support.checked_servers import Site
 from tests.support.waiting import until
-from tests.unit.monitor.checks.test_kept_connections import KeepingSite
 from tests.unit.monitor.checks.test_scheduler import DOWN, HERE, Recorder
 
 ONCE = {"interval": "1h", "timeout": "10m"}
@@ -83,21 +82,3 @@ async def test_each_secret_gets_its_own_request(tmp_path):
         scheduler.update({name: target(site.port, headers=headers[name], **ONCE) for name in "ab"})
         await until(lambda: all(scheduler.results(name)[HERE].healthy for name in "ab"))
     assert sorted(request.partition(b"secret-")[2][:1] for request in site.requests) == [b"a", b"b"]
-
-
-async def test_an_address_gets_at_most_eight_idle_connections_on_all_its_ports(tmp_path):
-    context, seen = server_context(Ca(tmp_path).issue()), Recorder()
-    tls = {"protocol": "HTTPS", "tls": {"insecureSkipVerify": True}, **ONCE}
-    async with (
-        KeepingSite().running(tls=context) as first,
-        KeepingSite().running(tls=context) as second,
-        seen.scheduler as scheduler,
-    ):
-        scheduler.resources.handshakes_per_s = 500
-        scheduler.update(
-            {n: target((first, second)[n % 2].port, host=f"n{n}.test", **tls) for n in range(40)}
-        )
-        await until(lambda: len(seen.outcomes) == 40)
-        await until(lambda: first._open_connections + second._open_connections == MAX_IDLE_CONNECTIONS == 8)
-        scheduler.update({})
-        assert not scheduler.resources.idle_connections

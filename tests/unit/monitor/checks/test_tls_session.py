@@ -2,15 +2,11 @@
 """Saving and resuming a TLS session leaks no memory."""
 
 import ctypes
-import socket
-import ssl
-from concurrent.futures import ThreadPoolExecutor
-from contextlib import contextmanager
+import gc
 
-from gtm.monitor.checks.tls_session import _SESSION_PROPERTY_LEAKS, resume_session, session_of
-from tests.support.checked_servers import Ca, server_context
-
-HOST = "www.shop.test"
+from gtm.monitor.checks.tls import RESUMES_SESSIONS
+from tests.support.checked_servers import Ca, Site, server_context
+from tests.unit.monitor.checks.test_protocols import prepare
 
 
 class MallocInfo(ctypes.Structure):
@@ -23,38 +19,18 @@ def allocated_bytes():
     return mallinfo().in_use
 
 
-@contextmanager
-def connected(client, server, session):
-    near, far = socket.socketpair()
-    with (
-        ThreadPoolExecutor(1) as pool,
-        client.wrap_socket(near, server_hostname=HOST, do_handshake_on_connect=False) as tls,
-    ):
-        accepting = pool.submit(server.wrap_socket, far, server_side=True)
-        if session is not None:
-            resume_session(tls, session)
-        tls.do_handshake()
-        with accepting.result():
-            yield tls
-            pool.submit(accepting.result().unwrap)
-            tls.unwrap()
-            pool.shutdown()
-
-
-def test_sessions_outlive_their_connections_and_are_freed(tmp_path):
+async def test_a_busy_process_leaks_no_sessions(tmp_path):
     ca = Ca(tmp_path)
-    client, server = ssl.create_default_context(cadata=ca.pem), server_context(ca.issue(HOST))
-    client.maximum_version = ssl.TLSVersion.TLSv1_2
-    client.verify_flags &= ~ssl.VERIFY_X509_STRICT
-    with connected(client, server, None) as tls:
-        session = session_of(tls)
+    async with Site().running(tls=server_context(ca.issue())) as site:
+        check = prepare(site.port, protocol="HTTPS", tls={"ca": ca.pem}, busy=True)
 
-    with connected(client, server, session) as tls:
-        assert tls.session_reused is not _SESSION_PROPERTY_LEAKS
-        near, far = socket.socketpair()
-        with far, client.wrap_socket(near, server_hostname=HOST, do_handshake_on_connect=False) as unstarted:
-            before = allocated_bytes()
-            for _ in range(5000):
-                if saved := session_of(tls):
-                    resume_session(unstarted, saved)
-            assert allocated_bytes() - before < 1_000_000
+        async def allocated_after(count):
+            for _ in range(count):
+                assert await check.run() is None
+            site.requests.clear()
+            gc.collect()
+            return allocated_bytes()
+
+        before = await allocated_after(20)
+        assert await allocated_after(200) - before < 500_000
+    assert site.resumed[-1] is RESUMES_SESSIONS
