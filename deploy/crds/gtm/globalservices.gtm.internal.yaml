@@ -248,6 +248,16 @@ spec:
                         description: Fail the check if the server's certificate expires within this time, such as `7d`.
                         type: string
                         pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                      certFile:
+                        description: File with a client certificate (PEM) and its issuers, relative to `checks.secrets_dir`
+                          of the process that runs the check. In a fleet, a resource or annotation names it as `NAMESPACE/FILE`.
+                        type: string
+                        maxLength: 255
+                      keyFile:
+                        description: File with the unencrypted private key of `certFile`, named in the same way. It may be
+                          the same file.
+                        type: string
+                        maxLength: 255
                   send:
                     description: Text that a `TCP` check sends as soon as it has connected. Everybody who can read the resource
                       can see it.
