@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Eight loads on one DNS worker, gdnsd, Knot and NSD in turn, by dnsperf: queries a second, CPU, ratios.
+"""Nine loads on one DNS worker, gdnsd, Knot and NSD in turn: queries a second, CPU, ratios.
 
-    python -m tests.benchmarks.dns_peers [--seconds 2] [--rounds 2] [--load NAME]
+    python -m tests.benchmarks.dns_peers [--seconds 2] [--rounds 2] [--load NAME] [--peer NAME]
 
 The same zone everywhere: 10,000 static names of four types, one weighted name, one steered by client
 network. Each server has one serving thread; runs alternate between the servers. CPU is the server's own, from
 /proc. Prints a table, the ratios to each peer and one line of JSON.
+
+dnsperf sends all loads except "resolvers", which tests.benchmarks.dns_resolvers describes and sends.
 
 Two loads run with response rate limiting in gtm and Knot; gdnsd has none. "rate limits" is "mixed types",
 which stays below the limit. "limited flood" is "weighted", which exceeds it and gets truncated responses.
@@ -26,7 +28,7 @@ import struct
 import subprocess
 import sys
 import tempfile
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Sequence
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from functools import partial
@@ -47,6 +49,7 @@ from gtm.dns.table import compile_table
 from gtm.dns.zone import parse_zone
 from gtm.model.document import ClientMapSpec
 from gtm.model.plan import Route, ServiceCluster, ServicePlan
+from tests.benchmarks.dns_resolvers import ResolverLoad
 from tests.benchmarks.dns_servers import (
     ADDRESSES,
     BLOCKS,
@@ -66,7 +69,10 @@ from tests.support.ports import free_port
 
 QTYPES = {"A": 1, "MX": 15, "TXT": 16, "AAAA": 28}
 LIMITED_LOADS = ("rate limits", "limited flood")
-LOADS = ("weighted", "mixed types", "random names", "client subnets", "cookies", "tcp", *LIMITED_LOADS)
+LOADS = (
+    *("resolvers", "weighted", "mixed types", "random names", "client subnets", "cookies", "tcp"),
+    *LIMITED_LOADS,
+)
 RATE_LIMITS = ResponseRateLimits(answers_per_s=1000, slip=1)
 """With `slip` 1 no response is dropped, so dnsperf never waits for a timeout."""
 
@@ -92,10 +98,14 @@ class Samples:
 
     async def add_run(self, port: int, pid: int, file: Path, seconds: float, *, tcp: bool = False) -> None:
         """Run dnsperf against a server and record the result."""
+        await self.add(pid, partial(run_dnsperf, port, file, seconds, tcp=tcp))
+
+    async def add(self, pid: int, send_load: Callable[[], tuple[int, float, int]]) -> None:
+        """Record a run. `send_load` returns the completed queries, their rate and the lost ones."""
         before = cpu_seconds(pid)
-        completed, rate, lost = await asyncio.to_thread(run_dnsperf, port, file, seconds, tcp=tcp)
+        completed, rate, lost = await asyncio.to_thread(send_load)
         if not completed:
-            raise RuntimeError(f"the server on port {port} answered no query of {file.name}")
+            raise RuntimeError(f"the server with process ID {pid} answered no query")
         self.rates.append(rate)
         self.cpu_us.append((cpu_seconds(pid) - before) / completed * 1e6)
         self.lost += lost
@@ -198,7 +208,7 @@ async def start_servers(
 
 
 async def measure(
-    folder: Path, seconds: float, rounds: int, runs: Sequence[tuple[str, str]], options: ServerOptions
+    folder: Path, seconds: float, rounds: int, runs: Sequence[tuple[str, str]]
 ) -> dict[tuple[str, str], Samples]:
     """Alternate between gtm and its peers. `runs` lists pairs of a load and a peer."""
     os.chmod(folder, 0o755)  # servers that drop their privileges read their files in it
@@ -206,11 +216,12 @@ async def measure(
     files = {load: folder / f"{load.replace(' ', '-')}.bin" for load in loads}
     for load, file in files.items():
         file.write_bytes(b"".join(queries(load)))
+    resolvers = ResolverLoad() if "resolvers" in loads else None
     results: dict[tuple[str, str], Samples] = {}
     async with AsyncExitStack() as stack:
         groups: dict[bool, Servers] = {}
         for limited in {load in LIMITED_LOADS for load in loads}:
-            chosen = msgspec.structs.replace(options, rates=RATE_LIMITS) if limited else options
+            chosen = ServerOptions(rates=RATE_LIMITS) if limited else ServerOptions()
             names = {name for load, name in runs if (load in LIMITED_LOADS) == limited}
             directory = folder / ("limited" if limited else "plain")
             groups[limited] = await start_servers(stack, directory, chosen, names)
@@ -219,7 +230,10 @@ async def measure(
                 for name, (at, pid, lacks) in groups[load in LIMITED_LOADS].items():
                     if name == "gtm" or ((load, name) in runs and load not in lacks):
                         found = results.setdefault((load, name), Samples())
-                        await found.add_run(at, pid, file, seconds, tcp=load == "tcp")
+                        if load == "resolvers":
+                            await found.add(pid, partial(resolvers.run, at, seconds))
+                        else:
+                            await found.add_run(at, pid, file, seconds, tcp=load == "tcp")
     return results
 
 
@@ -255,7 +269,7 @@ def ratios(seconds: float = 1.5, rounds: int = 7) -> dict[str, float]:
     require_programs("dnsperf", "gdnsd", "knotd")
     runs = list(TARGET_RUNS.values())
     with tempfile.TemporaryDirectory() as folder:
-        results = asyncio.run(measure(Path(folder), seconds, rounds, runs, ServerOptions()))
+        results = asyncio.run(measure(Path(folder), seconds, rounds, runs))
     report(results)
     if missing := {name for load, name in runs if (load, name) not in results}:
         raise RuntimeError(f"{', '.join(missing)} did not start; run .ci/setup peers")
@@ -271,14 +285,14 @@ def main() -> int:
     parser.add_argument("--seconds", type=float, default=2.0)
     parser.add_argument("--rounds", type=int, default=2)
     parser.add_argument("--load", action="append", choices=LOADS)
+    parser.add_argument("--peer", action="append", choices=list(STARTS))
     given = parser.parse_args()
     if not shutil.which("dnsperf"):
         print("dnsperf is not installed: skipped (Debian: apt install dnsperf gdnsd knot nsd)")
         return 0
     with tempfile.TemporaryDirectory() as folder:
-        options = ServerOptions()
-        runs = list(product(given.load or LOADS, STARTS))
-        results = asyncio.run(measure(Path(folder), given.seconds, given.rounds, runs, options))
+        runs = list(product(given.load or LOADS, given.peer or STARTS))
+        results = asyncio.run(measure(Path(folder), given.seconds, given.rounds, runs))
     print(f"{os.cpu_count()} cores, Python {sys.version.split()[0]}, dnsperf -q 200 -c 8 -T 1, medians")
     print(json.dumps(report(results)))
     return 0

@@ -1,0 +1,179 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Receives and answers UDP datagrams in batches, with one system call in each direction.
+
+Python's socket module lacks recvmmsg(2) and sendmmsg(2), so ctypes calls the C library's. The kernel writes
+each peer's address into a buffer and reads it from there for the response, so no address becomes text.
+"""
+
+import ctypes
+import mmap
+import socket
+import struct
+from array import array
+from collections.abc import Sequence
+from ipaddress import ip_address
+from itertools import accumulate
+
+BATCH_SIZE = 64
+_MAX_DATAGRAM_BYTES = 4096
+_OFFSETS = range(0, BATCH_SIZE * _MAX_DATAGRAM_BYTES, _MAX_DATAGRAM_BYTES)
+
+_IP_PKTINFO = 8
+"""The Linux value, which Python's socket module does not define."""
+
+_PEER_FORMATS = {socket.AF_INET: "4x4s8x", socket.AF_INET6: "8x16s4x"}
+"""The address within a `sockaddr_in` or `sockaddr_in6`."""
+_PKTINFO_BYTES = {socket.AF_INET: 12, socket.AF_INET6: 20}
+_INT_BYTES = ctypes.sizeof(ctypes.c_uint)
+
+_libc = ctypes.CDLL(None)
+
+
+class _Header(ctypes.Structure):
+    """`struct msghdr`, as the kernel defines it."""
+
+    _fields_ = (
+        ("name", ctypes.c_void_p),
+        ("name_size", ctypes.c_uint),
+        ("vectors", ctypes.c_void_p),
+        ("vector_count", ctypes.c_size_t),
+        ("control", ctypes.c_void_p),
+        ("control_size", ctypes.c_size_t),
+        ("flags", ctypes.c_int),
+    )
+
+
+class _Message(ctypes.Structure):
+    """`struct mmsghdr`."""
+
+    _fields_ = (("header", _Header), ("size", ctypes.c_uint))
+
+
+def _address_of(buffer: mmap.mmap) -> int:
+    return ctypes.addressof(ctypes.c_char.from_buffer(buffer))
+
+
+def _allocate(size: int) -> mmap.mmap:
+    """Return zeroed memory that never moves, and whose slices are bytes."""
+    return mmap.mmap(-1, size, mmap.MAP_PRIVATE)
+
+
+def _column(buffer: mmap.mmap, offset: int, row_bytes: int) -> memoryview:
+    """Return a view of the 32-bit field at `offset` in each row."""
+    return memoryview(buffer).cast("I")[offset // _INT_BYTES :: row_bytes // _INT_BYTES]
+
+
+class MessageArray:
+    """The argument of recvmmsg or sendmmsg: `count` messages with one buffer each.
+
+    Message i uses the i-th equal part of `peers` and `controls`. Its buffer is at the memory address
+    `starts[i]`, and has `capacities[i]` bytes. The kernel reports in `sizes[i]` how many it transferred.
+    """
+
+    def __init__(self, count: int, data: mmap.mmap, peers: mmap.mmap, controls: mmap.mmap | None) -> None:
+        self._buffers = data, peers, controls  # the kernel follows pointers into these
+        vector_bytes = 2 * ctypes.sizeof(ctypes.c_void_p)
+        vectors, messages = _allocate(count * vector_bytes), _allocate(count * ctypes.sizeof(_Message))
+        self.data_address = _address_of(data)
+        self.starts = memoryview(vectors).cast("L")[0::2]
+        self.capacities = memoryview(vectors).cast("L")[1::2]
+        self.sizes = _column(messages, _Message.size.offset, ctypes.sizeof(_Message))
+        self._messages = (_Message * count).from_buffer(messages)
+        for index, message in enumerate(self._messages):
+            self.capacities[index] = len(data) // count
+            self.starts[index] = self.data_address + index * self.capacities[index]
+            header = message.header
+            header.vectors, header.vector_count = _address_of(vectors) + index * vector_bytes, 1
+            header.name_size = len(peers) // count
+            header.name = _address_of(peers) + index * header.name_size
+            if controls is not None:
+                header.control_size = len(controls) // count
+                header.control = _address_of(controls) + index * header.control_size
+
+    def receive(self, fd: int) -> int:
+        """Return the number of datagrams received. An error, such as one from ICMP, gives 0."""
+        count: int = _libc.recvmmsg(fd, self._messages, len(self._messages), 0, None)
+        return max(count, 0)
+
+    def send(self, fd: int, start: int, end: int) -> int:
+        """Send the messages from `start` to just before `end`, and return how many the kernel rejected."""
+        rejected = 0
+        while start < end:
+            first = ctypes.byref(self._messages, start * ctypes.sizeof(_Message))
+            sent = _libc.sendmmsg(fd, first, end - start, 0)
+            if sent <= 0:
+                sent = 1
+                rejected += 1
+            start += sent
+        return rejected
+
+
+class BatchSocket:
+    """A bound, non-blocking UDP socket. It replies from the address that was queried (RFC 2181 section 4.1).
+
+    A wildcard socket learns that address from each query's packet info, and passes it back with the response.
+    """
+
+    def __init__(self, sock: socket.socket) -> None:
+        self._sock = sock
+        self._fd = sock.fileno()
+        peer_format = _PEER_FORMATS[sock.family]
+        self._peer_readers = [struct.Struct(peer_format * count) for count in range(BATCH_SIZE + 1)]
+        self._peers = _allocate(self._peer_readers[BATCH_SIZE].size)
+        self._queries = _allocate(BATCH_SIZE * _MAX_DATAGRAM_BYTES)
+        self._responses = _allocate(BATCH_SIZE * _MAX_DATAGRAM_BYTES)
+        self._interface_columns: tuple[memoryview, memoryview] | None = None
+        is_wildcard = ip_address(sock.getsockname()[0]).is_unspecified
+        controls = self._enable_packet_info() if is_wildcard else None
+        self._incoming = MessageArray(BATCH_SIZE, self._queries, self._peers, controls)
+        self._outgoing = MessageArray(BATCH_SIZE, self._responses, self._peers, controls)
+
+    def _enable_packet_info(self) -> mmap.mmap:
+        """Return the buffer for packet info. Routing picks the interface, except for link-local peers."""
+        row_bytes = socket.CMSG_SPACE(_PKTINFO_BYTES[self._sock.family])
+        controls, start = _allocate(BATCH_SIZE * row_bytes), socket.CMSG_LEN(0)
+        if self._sock.family == socket.AF_INET6:
+            self._sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
+            scope_ids = _column(self._peers, 24, len(self._peers) // BATCH_SIZE)
+            self._interface_columns = _column(controls, start + 16, row_bytes), scope_ids
+        else:
+            self._sock.setsockopt(socket.IPPROTO_IP, _IP_PKTINFO, 1)
+            zeros = memoryview(bytes(BATCH_SIZE * _INT_BYTES)).cast("I")
+            self._interface_columns = _column(controls, start, row_bytes), zeros
+        return controls
+
+    def fileno(self) -> int:
+        return self._fd
+
+    def close(self) -> None:
+        self._fd = -1
+        self._sock.close()
+
+    def receive(self) -> tuple[list[bytes], tuple[bytes, ...]]:
+        """Return up to `BATCH_SIZE` waiting datagrams, and the packed source address of each."""
+        count = self._incoming.receive(self._fd)
+        queries = self._queries
+        places = zip(_OFFSETS, self._incoming.sizes[:count].tolist(), strict=False)
+        datagrams = [queries[offset : offset + size] for offset, size in places]
+        return datagrams, self._peer_readers[count].unpack_from(self._peers)
+
+    def reply(self, responses: Sequence[bytes]) -> int:
+        """Send a response to each datagram of the last `receive`, except where the response is empty.
+
+        Return how many the kernel rejected, for lack of a route or of buffer space. Their clients will retry.
+        """
+        outgoing, count = self._outgoing, len(responses)
+        data, sizes = b"".join(responses), list(map(len, responses))
+        self._responses[: len(data)] = data
+        outgoing.capacities[:count] = array("L", sizes)
+        outgoing.starts[:count] = array("L", accumulate(sizes, initial=outgoing.data_address))[:count]
+        if self._interface_columns is not None:
+            interfaces, wanted = self._interface_columns
+            interfaces[:count] = wanted[:count]
+        sizes.append(0)
+        start = rejected = 0
+        while start < count:
+            end = sizes.index(0, start)
+            rejected += outgoing.send(self._fd, start, end)
+            start = end + 1
+        return rejected
