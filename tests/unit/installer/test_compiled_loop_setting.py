@@ -6,6 +6,7 @@ import yaml
 from typer.testing import CliRunner
 
 from gtm.cli.app import app
+from gtm.cli.commands.fleet import apply
 from gtm.installer.fleet_file import FleetFile
 from gtm.model.errors import ConfigError
 from gtm.settings.load import load_settings
@@ -28,3 +29,12 @@ def test_the_fleet_file_reports_the_setting(tmp_path, role):
     path.write_text(yaml.safe_dump({"values": values}))
     with pytest.raises(ConfigError, match=f"values.manager.{role}.settings.{FIX}"):
         load_settings(FleetFile, path, {})
+
+
+async def test_a_set_flag_reports_the_setting(monkeypatch):
+    async def parsed_by_helm(flag, _text):
+        return {"dns": {"settings": {"dns": {"compiled_loop": "off"}}}} if flag == "--manager-set" else {}
+
+    monkeypatch.setattr(apply, "parse_set_flag", parsed_by_helm)
+    with pytest.raises(ConfigError, match=f"--manager-set: manager.dns.settings.{FIX}"):
+        await apply._with_set_flags(FleetFile.model_construct(), "dns.settings.dns.compiled_loop=off", "")

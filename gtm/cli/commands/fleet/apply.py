@@ -8,6 +8,7 @@ from typing import Annotated
 
 import typer
 import yaml
+from pydantic import ValidationError
 
 from gtm.cli.commands.fleet.options import (
     DEFAULT_FLEET_FILE,
@@ -47,6 +48,7 @@ from gtm.installer.tie_breaker.machine import remaining_steps
 from gtm.installer.values import section_errors
 from gtm.installer.verify import verify_fleet
 from gtm.model.errors import ConfigError
+from gtm.settings.validation_errors import explain_validation_error
 
 _DryRunOption = Annotated[
     bool, typer.Option("--dry-run", help="Run the checks and show the plan, then stop.")
@@ -315,12 +317,17 @@ async def _check_and_show_plan(fleet: FleetFile, options: FleetApplyOptions) -> 
 async def _with_set_flags(
     fleet: FleetFile, manager_helm_set_flag: str, agent_helm_set_flag: str
 ) -> FleetFile:
-    values = ChartValues(
-        manager=merge_values(
+    merged = {
+        "manager": merge_values(
             fleet.values.manager, await parse_set_flag("--manager-set", manager_helm_set_flag)
         ),
-        agent=merge_values(fleet.values.agent, await parse_set_flag("--agent-set", agent_helm_set_flag)),
-    )
+        "agent": merge_values(fleet.values.agent, await parse_set_flag("--agent-set", agent_helm_set_flag)),
+    }
+    try:
+        values = ChartValues.model_validate(merged)
+    except ValidationError as error:
+        faults = explain_validation_error(error, ChartValues, {"manager": merged["manager"]})
+        raise ConfigError([f"--manager-set: {fault}" for fault in faults]) from None
     return fleet.model_copy(update={"values": values})
 
 
