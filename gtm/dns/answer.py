@@ -1,11 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Turns a DNS query into a response. This is the reference that every fast path is tested against.
+"""Turns a DNS query into a response. The response cache stores what this module renders.
 
 It applies the header rules, EDNS, truncation and the order of checks; gtm.dns.responder.lookup finds the
 records. It is stateless and accepts any input.
 """
 
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
+from ipaddress import ip_address
+
+import msgspec
+from msgspec.structs import replace
 
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.dnssec.signer import MissingPrivateKey, Signer, SigningBudgetExceeded
@@ -53,7 +57,7 @@ KEEPALIVE_S = 10.0
 """The idle timeout of a TCP connection (RFC 7766 section 6.2.3), sent to clients on request (RFC 7828)."""
 
 _FULL_LOOKUP_SIGNING_COST = 4
-"""The signing budget charged after a full lookup, relative to a signature in gtm.dns.cache.fast_negative."""
+"""The signing budget charged after a full lookup, relative to a signature in gtm.dns.cache.fast_denial."""
 
 _OPCODE_MASK = 0x7800
 _TSIG_TYPE_WIRE = b"\0\xfa"
@@ -79,9 +83,17 @@ class ResponderSettings:
     signer: Signer | None = None
     tsig_keys: TsigKeys = field(default_factory=dict)
 
+    def max_size(self, transport: str, edns: Edns | None, has_valid_cookie: bool) -> int:
+        """Return the size limit of a response."""
+        if transport != "udp":
+            return 65535
+        limit = min(edns.udp_size, UDP_SIZE) if edns else 512
+        if self.nocookie_size and not has_valid_cookie:
+            limit = min(limit, max(self.nocookie_size, 512))
+        return limit
 
-@dataclass(frozen=True, slots=True)
-class Response:
+
+class Response(msgspec.Struct, frozen=True):
     """A response with metadata for caching and metrics. `lookup_result` is None if there was no lookup.
     `is_repeatable` means that an identical query with another ID gets the same response for the same draw.
     """
@@ -93,8 +105,7 @@ class Response:
     is_repeatable: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class _Query:
+class _Query(msgspec.Struct, frozen=True):
     """The part of a query that could be parsed.
 
     `tsig_key_name` names its TSIG key; `tsig_size` is reserved for our TSIG.
@@ -112,13 +123,8 @@ class _Query:
 
     @property
     def max_size(self) -> int:
-        if self.transport != "udp":
-            return 65535 - self.tsig_size
-        limit = min(max(self.edns.udp_size, 512), UDP_SIZE) if self.edns else 512
-        nocookie_size = self.secrets.nocookie_size
-        if nocookie_size and not (self.cookie and self.cookie.is_valid):
-            limit = min(limit, max(nocookie_size, 512))
-        return limit - self.tsig_size
+        has_valid_cookie = self.cookie is not None and self.cookie.is_valid
+        return self.secrets.max_size(self.transport, self.edns, has_valid_cookie) - self.tsig_size
 
 
 def answer(
@@ -210,12 +216,12 @@ def _respond(
             _empty_response(query_header, Rcode.NOTIMP) if opcode else _empty_response(parsed, Rcode.FORMERR)
         )
     cookie = None
-    if edns is not None and edns.cookie and secrets.cookies is not None:
-        cookie = check_cookie(edns.cookie, unmapped(client).packed, now, secrets.cookies)
+    if edns is not None and edns.options.cookie and secrets.cookies is not None:
+        cookie = check_cookie(edns.options.cookie, unmapped(client).packed, now, secrets.cookies)
     parsed = replace(parsed, question=None if opcode else parsed.question, edns=edns, cookie=cookie)
     if opcode:
         return _empty_response(parsed, Rcode.NOTIMP, EdeCode.NOT_SUPPORTED)
-    if end != len(query) or (edns is not None and edns.error):
+    if end != len(query) or (edns is not None and edns.options.error):
         return _empty_response(parsed, Rcode.FORMERR)
     return _validate_and_answer(parsed, client, table, draw, now)
 
@@ -274,9 +280,10 @@ def _answer_from_lookup(
     query: _Query, question: Question, client: IPAddress, table: AnswerTable, draw: int, now: float
 ) -> Response:
     edns = query.edns
-    subnet = edns.subnet if edns is not None and table.uses_ecs(question.name.lower()) else None
-    client_address = subnet.client() if subnet is not None and subnet.source_prefixlen else client
-    is_unlocated = subnet is not None and table.localities.is_located_by_resolver(client_address)
+    uses_subnet = edns is not None and edns.options.subnet_address and table.uses_ecs(question.name.lower())
+    subnet = ip_address(edns.options.subnet_address) if edns is not None and uses_subnet else None
+    client_address = client if subnet is None else subnet
+    is_unlocated = subnet is not None and table.localities.is_located_by_resolver(subnet)
     result = lookup(
         table,
         question.name,
@@ -297,9 +304,9 @@ def _answer_from_lookup(
         failure = _sign_or_fail(query, question, table, result, now)
         if failure is not None:
             return failure
-    scope = ecs_scope(table, result, client_address) if subnet is not None and subnet.source_prefixlen else 0
+    scope = ecs_scope(table, result, client_address) if subnet is not None else 0
     has_affinity = result.selection is not None and result.selection.affinity_prefixlen is not None
-    is_repeatable = not has_affinity and (edns is None or edns.has_no_options_except_ecs)
+    is_repeatable = not has_affinity and query.cookie is None
     is_compact_denial = result.is_signed and result.rcode == Rcode.NXDOMAIN and not (edns and edns.compact_ok)
     rcode = Rcode.NOERROR if is_compact_denial else result.rcode  # RFC 9824 section 5.1
     wire = _render(query, question, result, scope, rcode)
@@ -374,7 +381,7 @@ def _cookie_only(query: _Query) -> Response:
     """Answer a query without a question: a cookie request (RFC 7873 section 5.4), or else FORMERR."""
     if query.cookie is None or query.edns is None:
         return _empty_response(query, Rcode.FORMERR)
-    has_only_client_cookie = len(query.edns.cookie) == CLIENT_SIZE
+    has_only_client_cookie = len(query.edns.options.cookie) == CLIENT_SIZE
     return _empty_response(
         query, Rcode.NOERROR if has_only_client_cookie or query.cookie.is_valid else Rcode.BADCOOKIE
     )
@@ -408,6 +415,7 @@ def _render(
         if text and opt
         else opt
     )
+    max_size = query.max_size
     for options, additional in ((opt_with_text, result.additional), (opt, result.additional), (opt, [])):
         writer = MessageWriter(question)
         counts = (
@@ -415,7 +423,7 @@ def _render(
             writer.rrsets(result.authority),
             writer.rrsets(result.glue) + writer.rrsets(additional),
         )
-        if len(writer.buffer) + len(options) <= query.max_size:
+        if len(writer.buffer) + len(options) <= max_size:
             return _to_wire_with_header(query, writer, rcode, flags, counts, options)
     return _to_wire_with_header(query, MessageWriter(question), rcode, flags | TC, (0, 0, 0), opt)
 

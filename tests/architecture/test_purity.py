@@ -55,7 +55,7 @@ PURE = (
         "gtm.dns.answer_table.lazy_dict",
     ),
     *("gtm.dns.responder.lookup", "gtm.dns.protocol.name"),
-    *("gtm.dns.cache.fast_negative", "gtm.dns.rdata.parser"),
+    *("gtm.dns.cache.entry_factory", "gtm.dns.cache.query_form", "gtm.dns.rdata.parser"),
     *("gtm.dns.compiler.alias", "gtm.dns.compiler.host_claims", "gtm.dns.compiler.headless"),
     *(
         "gtm.dns.answer_table.service_inputs",

@@ -76,8 +76,16 @@ LOADS = (
 RATE_LIMITS = ResponseRateLimits(answers_per_s=1000, slip=1)
 """With `slip` 1 no response is dropped, so dnsperf never waits for a timeout."""
 
+WARM_UP_S = 4.0
+"""The length of gtm's first, unrecorded run of each load, which fills its response cache."""
+
 TARGET_RUNS = {
+    "dns_resolvers": ("resolvers", "gdnsd"),
     "dns_udp": ("weighted", "gdnsd"),
+    "dns_mixed": ("mixed types", "gdnsd"),
+    "dns_random": ("random names", "gdnsd"),
+    "dns_subnets": ("client subnets", "gdnsd"),
+    "dns_cookies": ("cookies", "gdnsd"),
     "dns_tcp": ("tcp", "gdnsd"),
     "dns_rate_limited": ("rate limits", "gdnsd"),
     "dns_rate_limited_knot": ("rate limits", "knotd"),
@@ -225,15 +233,16 @@ async def measure(
             names = {name for load, name in runs if (load in LIMITED_LOADS) == limited}
             directory = folder / ("limited" if limited else "plain")
             groups[limited] = await start_servers(stack, directory, chosen, names)
-        for _ in range(rounds):
-            for load, file in files.items():
-                for name, (at, pid, lacks) in groups[load in LIMITED_LOADS].items():
-                    if name == "gtm" or ((load, name) in runs and load not in lacks):
-                        found = results.setdefault((load, name), Samples())
-                        if load == "resolvers":
-                            await found.add(pid, partial(resolvers.run, at, seconds))
-                        else:
-                            await found.add_run(at, pid, file, seconds, tcp=load == "tcp")
+        for round_index, (load, file) in product(range(-1, rounds), files.items()):
+            for name, (at, pid, lacks) in groups[load in LIMITED_LOADS].items():
+                if name == "gtm" or ((load, name) in runs and load not in lacks):
+                    is_warm_up = round_index < 0
+                    found = Samples() if is_warm_up else results.setdefault((load, name), Samples())
+                    duration = WARM_UP_S if is_warm_up and name == "gtm" else seconds
+                    if load == "resolvers":
+                        await found.add(pid, partial(resolvers.run, at, duration))
+                    else:
+                        await found.add_run(at, pid, file, duration, tcp=load == "tcp")
     return results
 
 

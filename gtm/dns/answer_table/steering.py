@@ -330,6 +330,7 @@ def _multivalue_cycle(
     return VariantCycle(tuple(draws), tuple(labels), tuple(order))
 
 
+@lru_cache(maxsize=256)
 def static_cycle(record_count: int) -> VariantCycle:
     """Return the rotations of an RRset of `record_count` records.
 

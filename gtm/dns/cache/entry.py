@@ -1,20 +1,21 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The data structures of the response cache: entries, their variants, pools and metric labels.
+"""The data structures of the response cache: entries, their variants and metric labels.
 
-gtm.dns.cache.response_cache creates and serves the entries.
+gtm.dns.cache.entry_factory creates the entries, and gtm.dns.cache.response_cache serves them.
 """
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from enum import StrEnum
+from functools import lru_cache
+
+import msgspec
 
 from gtm.dns.answer import Response
 from gtm.dns.answer_table.steering import FALLBACK, VariantCycle
-from gtm.dns.geo.ranges import IPAddress
+from gtm.dns.answer_table.table import ZoneTable
 from gtm.dns.protocol.message import Rcode
 
 QueryCounter = list[int]
-CachedDnsVariant = tuple[bytes, QueryCounter]
 VariantRotationKey = tuple[bytes, int, int]
 QueryLabels = tuple[int, int, str, str]
 """Metric labels: query type, RCODE, decision, and the cluster and reason joined by a space (or empty)."""
@@ -33,45 +34,61 @@ class DnsAnswerKind(StrEnum):
     ERROR = "error"
 
 
-@dataclass(slots=True)
-class CacheEntry:
-    """All response variants for one normalized query. Unrendered ones are None.
+Frame = tuple[bytes, bytes, bytes]
+"""A response's header after the ID, its OPT record up to RDLENGTH, and its whole OPT record if the query has
+no options."""
 
-    `next_variant_index` returns the next index. `ede_option_encodings` holds the encodings of the extended
-    error, if any, that ends an EDNS response.
-    """
 
+class CachedVariant(msgspec.Struct, frozen=True, gc=False):
+    """One rendered response, without the parts that it copies from a query."""
+
+    frames: tuple[Frame, ...]
+    """By `QueryForm.echoed_flags`."""
+    body: bytes
+    """The bytes between the question's name and the OPT record."""
+    ede_option: bytes
+    """The extended error, if any, which follows all other options."""
+    counter: QueryCounter
+
+
+class CacheEntry(msgspec.Struct, frozen=True, gc=False):
+    """The variants of the response to `query` from `client`. Those that are not yet rendered are None."""
+
+    variants: list[CachedVariant | None]
     next_variant_index: Callable[[], int]
-    variants: list[CachedDnsVariant | None]
     cycle: VariantCycle
-    normalized_query: bytes
-    client: IPAddress
-    transport: str
-    rcode: int
-    qtype: int
-    decision: DnsAnswerKind
+    query: bytes
+    client: bytes
+    """The packed address, which is in the entry's locality."""
     is_steered: bool
-    locality_index: int
-    ede_option_encodings: tuple[bytes, ...] = ()
+    is_negative: bool
 
 
-class LocalityResponsePool:
-    """The entries of one locality and transport, by normalized query. Entries in use survive the eviction of
-    the older of two generations. `raw` indexes them by the exact bytes of queries without options.
-    """
+class EntriesByLocality(msgspec.Struct, frozen=True, gc=False):
+    """The entries of a question whose response depends on the client. None means that it cannot be cached."""
 
-    __slots__ = ("old", "raw", "young")
+    query: bytes
+    uses_subnet: bool
+    entries: dict[int, CacheEntry | None]
 
-    def __init__(self) -> None:
-        self.raw: dict[bytes, CacheEntry] = {}
-        self.young: dict[bytes, CacheEntry] = {}
-        self.old: dict[bytes, CacheEntry] = {}
 
-    def rotate(self) -> None:
-        """Start a new generation and evict the oldest."""
-        self.old = self.young
-        self.young = {}
-        self.raw.clear()  # in place, because the socket loop holds a reference to this dictionary
+class SignedDenial(msgspec.Struct, frozen=True, gc=False):
+    """Marks nonexistent names in a signed zone. Each of them needs its own signature."""
+
+    zone: ZoneTable
+
+
+@lru_cache(maxsize=1024)
+def frames_of(header: bytes, opt_record: bytes) -> tuple[Frame, ...]:
+    """Return a response's frame for each combination of RD (1), CD (2) and DO (4). `header` lacks the ID."""
+    frames = []
+    for flags in range(8):
+        echoed = bytes((header[0] & 0xFE | flags & 1, header[1] & 0xEF | (flags & 2) << 3))
+        opt = bytearray(opt_record)
+        if opt:
+            opt[7] = opt[7] & 0x7F | (flags & 4) << 5
+        frames.append((echoed + header[2:], bytes(opt[:9]), bytes(opt)))
+    return tuple(frames)
 
 
 _LABELED_META_TYPES = frozenset((251, 252, 255))
@@ -97,8 +114,19 @@ def decision_of(response: Response) -> DnsAnswerKind:
     return DnsAnswerKind.STATIC if result.answer else DnsAnswerKind.NODATA
 
 
-def with_fallback_decision(decision: DnsAnswerKind, cluster_and_reason: str) -> DnsAnswerKind:
-    """Return FALLBACK for an answer steered to the fallback addresses, otherwise `decision`."""
-    if decision == DnsAnswerKind.STEERED and cluster_and_reason.partition(" ")[0] == FALLBACK:
-        return DnsAnswerKind.FALLBACK
-    return decision
+class QueryCounters:
+    """The number of responses for each set of labels."""
+
+    def __init__(self) -> None:
+        self.by_labels: dict[QueryLabels, QueryCounter] = {}
+
+    def get(
+        self, qtype: int, rcode: int, decision: DnsAnswerKind, cluster_and_reason: str = ""
+    ) -> QueryCounter:
+        return self.by_labels.setdefault(query_labels(qtype, rcode, decision, cluster_and_reason), [0])
+
+    def for_response(self, response: Response, cluster_and_reason: str) -> QueryCounter:
+        decision = decision_of(response)
+        if cluster_and_reason.partition(" ")[0] == FALLBACK:
+            decision = DnsAnswerKind.FALLBACK
+        return self.get(response.qtype, response.rcode, decision, cluster_and_reason)

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds signed denials of existence without a full lookup, to keep random-subdomain floods cheap.
 
-It handles only the simplest case, which gtm.dns.cache.fast_negative detects. Its output matches
+It handles only the simplest case, which gtm.dns.cache.entry_factory detects. Its output matches
 gtm.dns.answer byte for byte.
 """
 
@@ -35,16 +35,14 @@ class SignedDenials:
         query: bytes,
         question_end: int,
         zone: ZoneTable,
-        origin_offset_in_qname: int,
         now: float,
         *,
         over_tcp: bool,
     ) -> tuple[bytes, Rcode] | None:
         """Return the response and RCODE for a query with the DO bit, or None to use the slow path.
 
-        The question ends at `question_end`, and the zone's origin starts `origin_offset_in_qname` bytes into
-        the QNAME. While the signing budget is exhausted, UDP clients get a truncated response and retry over
-        TCP.
+        The question ends at `question_end`. While the signing budget is exhausted, UDP clients get a
+        truncated response and retry over TCP.
         """
         signer, signing = self._signer, zone.signing
         assert signing is not None
@@ -52,6 +50,7 @@ class SignedDenials:
         if not over_tcp and signer.budgets[0].is_spent(now):
             return self._truncated_response(query, question_end)  # check first, to keep floods cheap
         name = query[12 : question_end - 4].lower()
+        origin_offset_in_qname = len(name) - len(zone.origin)
         rcode = Rcode.NXDOMAIN if edns_flags == 0xC0 else Rcode.NOERROR
         ttl = negative_soa(self._table, zone).ttl
         nsec = Rrset(name, NSEC, ttl, (nsec_rdata(name, _NXNAME_TYPES),))

@@ -5,7 +5,7 @@ Every UDP response counts, unless a valid cookie proves the client's address. Th
 gtm.dns.responder.response_rate_limit. The wrapper is separate so that servers without limits pay nothing.
 """
 
-from ipaddress import ip_address
+from functools import lru_cache, partial
 
 from gtm.dns.cache.response_cache import ResponseCache
 from gtm.dns.responder.response_rate_limit import (
@@ -17,7 +17,7 @@ from gtm.dns.responder.response_rate_limit import (
     slip_response,
 )
 
-_MAX_HOSTS = 65536
+_SEND, _SLIP = RateLimitAction.SEND, RateLimitAction.SLIP
 
 
 class RateLimitedResponder:
@@ -25,36 +25,22 @@ class RateLimitedResponder:
 
     def __init__(self, cache: ResponseCache, limits: ResponseRateLimits) -> None:
         self._cache = cache
-        self._limits = limits
         self._limiter = RateLimiter(limits)
-        self._prefixes: dict[str, bytes] = {}
+        self._prefix_of = lru_cache(maxsize=16384)(partial(client_prefix, limits=limits))
 
-    def answer(self, query: bytes, client_ip: str, now: float) -> bytes | None:
-        """Return the response to a UDP query, a truncated one, or None to drop it. `now` is monotonic."""
+    def answer(self, query: bytes, packed_client: bytes, now: float) -> bytes:
+        """Return the response to a UDP query, a truncated one, or empty bytes. `now` is monotonic."""
         cache = self._cache
-        entry = cache.cache_of(client_ip).get(query[2:])
-        if entry is not None:
-            reply = cache.next_response(entry, query[:2])
-        else:
-            reply = cache.answer(query, client_ip)
-            if cache.last_query_had_valid_cookie:
-                return reply
-        if reply is None:
-            return None
-        action = self._limiter.charge(self._prefix(client_ip), *classify_response(reply), now)
-        if action is RateLimitAction.SEND:
+        cache.saw_valid_cookie = False
+        reply = cache.answer_packed(query, packed_client)
+        if not reply or cache.saw_valid_cookie:
             return reply
-        return slip_response(reply, query) if action is RateLimitAction.SLIP else None
+        kind, response_key = classify_response(reply)
+        action = self._limiter.charge(self._prefix_of(packed_client), kind, response_key, now)
+        if action is _SEND:
+            return reply
+        return slip_response(reply, query) if action is _SLIP else b""
 
     def counts(self) -> tuple[tuple[str, str, int], ...]:
         """Return (kind, verdict, count) for the responses limited so far."""
         return tuple((*key, count) for key, count in self._limiter.counts.items())
-
-    def _prefix(self, client_ip: str) -> bytes:
-        prefix = self._prefixes.get(client_ip)
-        if prefix is None:
-            if len(self._prefixes) >= _MAX_HOSTS:
-                self._prefixes.clear()
-            address = ip_address(client_ip.partition("%")[0])
-            prefix = self._prefixes[client_ip] = client_prefix(address, self._limits)
-        return prefix

@@ -6,6 +6,8 @@ would spend a tenth of a second on hashing, packing and unpacking them.
 """
 
 import struct
+import sys
+from array import array
 from bisect import bisect_right
 from collections.abc import Iterator, Sequence
 from operator import itemgetter
@@ -18,13 +20,24 @@ _STRUCT_CODES = {2: "h", 4: "I"}
 class PackedIntegers(Sequence[int]):
     """Big-endian integers of `width` bytes, which are decoded on access."""
 
-    __slots__ = ("_count", "_is_signed", "data", "width")
+    __slots__ = ("_count", "_is_signed", "_native", "data", "width")
 
     def __init__(self, data: bytes, width: int) -> None:
         self.data = data
         self.width = width
         self._count = len(data) // width
         self._is_signed = width == 2
+        self._native: Sequence[int] | None = None
+
+    def for_search(self) -> Sequence[int]:
+        """Return the values in a form that is fast to index. IPv4 addresses are copied into an array once."""
+        if self.width != 4:
+            return self
+        if self._native is None:
+            values = self._native = array("I", self.data)
+            if sys.byteorder == "little":
+                values.byteswap()
+        return self._native
 
     def __len__(self) -> int:
         return self._count
@@ -57,7 +70,7 @@ class PackedIntegers(Sequence[int]):
 
 def count_up_to(ascending: Sequence[int], limit: int) -> int:
     """Return how many of these unsigned values are at most `limit`. Packed values are compared as bytes."""
-    if not isinstance(ascending, PackedIntegers):
+    if type(ascending) is not PackedIntegers:  # isinstance is slow for a subclass of Sequence
         return bisect_right(ascending, limit)
     data, width = ascending.data, ascending.width
     offsets = range(0, len(data), width)

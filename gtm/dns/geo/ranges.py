@@ -15,6 +15,7 @@ IPAddress = IPv4Address | IPv6Address
 
 _MAPPED_BITS = 96
 MAPPED = 0xFFFF << 32
+_MAPPED_PREFIX = MAPPED.to_bytes(16)[:12]
 _MAX_UNPACKED = 4096
 """Up to this many intervals are kept as tuples, which are faster to search."""
 
@@ -40,7 +41,8 @@ class AddressIntervals:
 
     def find(self, address: int) -> int:
         """Return the locality index of an address."""
-        return self.locality_indices[count_up_to(self.starts, address) - 1]
+        starts = self.starts.for_search() if type(self.starts) is PackedIntegers else self.starts
+        return self.locality_indices[count_up_to(starts, address) - 1]
 
     def clip(self, start: int, end: int) -> Iterator[tuple[int, int, int]]:
         """Return the start, end and locality of each interval's part from `start` to just before `end`."""
@@ -48,18 +50,19 @@ class AddressIntervals:
         borders = self.starts[first:last]
         return zip((start, *borders), (*borders, end), self.locality_indices[first - 1 : last], strict=True)
 
-    def scope(self, address: int) -> int:
-        """Return the length of the widest prefix around the address within one interval (RFC 7871 section
-        7.2.1).
+    def find_with_scope(self, address: int) -> tuple[int, int]:
+        """Return `find`, and the length of the widest prefix around the address within its interval (RFC 7871
+        section 7.2.1).
 
         The prefixes of two addresses are equal or disjoint, so answers never overlap.
         """
-        index = count_up_to(self.starts, address) - 1
-        outside = [self.starts[index] - 1] if index else []
-        if index + 1 < len(self.starts):
-            outside.append(self.starts[index + 1])
+        starts = self.starts.for_search() if type(self.starts) is PackedIntegers else self.starts
+        after = count_up_to(starts, address)
         # The prefix needs one bit more than the address shares with the nearest addresses outside.
-        return max([self.address_bits + 1 - (address ^ other).bit_length() for other in outside], default=0)
+        difference = address ^ (starts[after - 1] - 1) if after > 1 else 1 << self.address_bits
+        if after < len(starts) and address ^ starts[after] < difference:
+            difference = address ^ starts[after]
+        return self.locality_indices[after - 1], self.address_bits + 1 - difference.bit_length()
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,35 +77,45 @@ class ClientLocalities:
 
     def is_located_by_resolver(self, subnet: IPAddress) -> bool:
         """Return whether the resolver's address replaces this client subnet (RFC 7871 section 11.3)."""
-        return self.by_resolver is not None and bool(self.by_resolver.find(_as_ipv6(subnet)))
+        return self.locate_subnet(subnet.packed)[0] is None
 
     def locate(self, client: IPAddress) -> int:
         """Return the index of the client's locality. An IPv4-mapped address counts as IPv4."""
-        client = unmapped(client)
-        return (self.v4 if client.version == 4 else self.v6).find(int(client))
+        return self.locate_packed(client.packed)
+
+    def locate_packed(self, client: bytes) -> int:
+        client = unmapped_packed(client)
+        return (self.v4 if len(client) == 4 else self.v6).find(int.from_bytes(client))
 
     def scope(self, client: IPAddress) -> int:
-        """Return the length, in the client's own family, of the widest prefix around it within one locality.
+        """Return the length, in the client's own family, of the widest prefix around it in one locality."""
+        return self.locate_subnet(client.packed)[1]
+
+    def locate_subnet(self, packed: bytes) -> tuple[int | None, int]:
+        """Return a client subnet's locality, or None if the resolver's address replaces it, and its scope.
 
         `::ffff:0:0/96` holds IPv4 addresses, so no other IPv6 scope may cover it. No scope covers both
         subnets that the resolver's address replaces and others, because their answers differ.
         """
-        scope = self._locality_scope(client)
+        address, added_bits = int.from_bytes(packed), 0
+        if len(packed) == 4:
+            locality, scope = self.v4.find_with_scope(address)
+            address, added_bits = address | MAPPED, _MAPPED_BITS
+        elif packed.startswith(_MAPPED_PREFIX):
+            locality, scope = self.v4.find_with_scope(address ^ MAPPED)
+            scope += _MAPPED_BITS
+        else:
+            locality, scope = self.v6.find_with_scope(address)
+            scope = max(scope, 129 - (address ^ MAPPED).bit_length())
         if self.by_resolver is None:
-            return scope
-        return max(scope, self.by_resolver.scope(_as_ipv6(client)) - (128 - client.max_prefixlen))
-
-    def _locality_scope(self, client: IPAddress) -> int:
-        if client.version == 4:
-            return self.v4.scope(int(client))
-        if unmapped(client) is not client:
-            return _MAPPED_BITS + self.v4.scope(int(unmapped(client)))
-        differing_bits = (int(client) ^ MAPPED).bit_length()
-        return max(self.v6.scope(int(client)), 128 - differing_bits + 1)
+            return locality, scope
+        is_private, private_scope = self.by_resolver.find_with_scope(address)
+        return None if is_private else locality, max(scope, private_scope - added_bits)
 
 
-def _as_ipv6(client: IPAddress) -> int:
-    return int(client) | MAPPED if client.version == 4 else int(client)
+def unmapped_packed(client: bytes) -> bytes:
+    """Like `unmapped`, for a packed address."""
+    return client.removeprefix(_MAPPED_PREFIX)
 
 
 def unmapped(client: IPAddress) -> IPAddress:

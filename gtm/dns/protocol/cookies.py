@@ -5,8 +5,10 @@ The caller supplies the secrets and the time. The first secret creates cookies a
 secret can reach every server behind an address before it is used (RFC 9018 section 5).
 """
 
+import struct
 from dataclasses import dataclass, field
 
+import msgspec
 from siphash24 import siphash24
 
 from gtm.model.errors import ConfigError
@@ -15,7 +17,8 @@ CLIENT_SIZE = 8
 SECRET_SIZE = 16
 _SERVER_SIZE = 16
 _MAX_AGE_S, _MAX_CLOCK_SKEW_S, _RENEW_S = 3600, 300, 1800
-_VERSION = b"\x01\0\0\0"
+_VERSION = 1
+_HEADER = struct.Struct("!B3xI")
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,8 +28,7 @@ class CookieSecrets:
     secrets: tuple[bytes, ...] = field(repr=False)
 
 
-@dataclass(frozen=True, slots=True)
-class CookieCheck:
+class CookieCheck(msgspec.Struct, frozen=True, gc=False):
     """`server_cookie` is the cookie for the response.
 
     `is_valid` means that the query's cookie proves its address.
@@ -73,11 +75,12 @@ def check_cookie(
     A valid cookie is echoed unless it is over 30 minutes old, is dated in the future or uses an older secret.
     In all other cases the response gets a new cookie (RFC 9018 section 4.3).
     """
+    if len(option_data) == CLIENT_SIZE:
+        return CookieCheck(make_cookie(option_data, packed_client_ip, now, secrets), False)
     client_cookie, server_cookie = option_data[:CLIENT_SIZE], option_data[CLIENT_SIZE:]
-    seconds = int(now) & 0xFFFFFFFF
     is_valid = needs_renewal = False
-    if len(server_cookie) == _SERVER_SIZE and server_cookie[0] == 1:
-        age = _cookie_age_s(seconds, int.from_bytes(server_cookie[4:8], "big"))
+    if len(server_cookie) == _SERVER_SIZE and server_cookie[0] == _VERSION:
+        age = _cookie_age_s(int(now), int.from_bytes(server_cookie[4:8], "big"))
         if -_MAX_CLOCK_SKEW_S <= age <= _MAX_AGE_S:
             for index, secret in enumerate(secrets.secrets):
                 if _hash(secret, client_cookie + server_cookie[:8] + packed_client_ip) == server_cookie[8:]:
@@ -91,7 +94,7 @@ def check_cookie(
 
 def make_cookie(client_cookie: bytes, packed_client_ip: bytes, now: float, secrets: CookieSecrets) -> bytes:
     """Create a server cookie for this client cookie and address (RFC 9018 section 4)."""
-    header = _VERSION + (int(now) & 0xFFFFFFFF).to_bytes(4, "big")
+    header = _HEADER.pack(_VERSION, int(now) & 0xFFFFFFFF)
     return header + _hash(secrets.secrets[0], client_cookie + header + packed_client_ip)
 
 

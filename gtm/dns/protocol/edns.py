@@ -6,9 +6,9 @@ The supported options are Client Subnet (RFC 7871), NSID, cookies, TCP keepalive
 
 import struct
 from collections.abc import Sequence
-from dataclasses import dataclass
 from enum import IntEnum
-from ipaddress import IPv4Address, IPv6Address
+
+import msgspec
 
 from gtm.dns.protocol.cookies import CLIENT_SIZE, is_valid_cookie_length
 from gtm.dns.protocol.message import (
@@ -28,6 +28,9 @@ NSID, ECS, COOKIE, KEEPALIVE, PADDING, EDE = 3, 8, 10, 11, 12, 15
 """Option codes that the server knows."""
 
 _OPTION = struct.Struct("!HH")
+_SUBNET = struct.Struct("!HBB")
+_ADDRESS_SIZES = {1: 4, 2: 16}
+"""By address family."""
 
 
 class DegradedAnswerReason(IntEnum):
@@ -85,49 +88,31 @@ CAVEATS = {
 """The extended error code and text for each caveat."""
 
 
-@dataclass(frozen=True, slots=True)
-class ClientSubnet:
-    """A query's EDNS Client Subnet.
+class EdnsOptions(msgspec.Struct, frozen=True, gc=False):
+    """The options of a query that the server knows. Of repeated options, the first counts."""
 
-    `source_prefixlen` is the prefix length, and `address` the bytes as received.
-    """
-
-    family: int
-    source_prefixlen: int
-    address: bytes
-
-    def client(self) -> IPv4Address | IPv6Address:
-        """Return the first address of the prefix."""
-        if self.family == 1:
-            return IPv4Address(self.address.ljust(4, b"\0"))
-        return IPv6Address(self.address.ljust(16, b"\0"))
-
-    def to_wire(self, scope_prefixlen: int) -> bytes:
-        """Encode the response option: the query's fields plus the scope (RFC 7871 section 7.2.1)."""
-        return option_to_wire(
-            ECS, struct.pack("!HBB", self.family, self.source_prefixlen, scope_prefixlen) + self.address
-        )
+    subnet: bytes = b""
+    """The data of the Client Subnet option."""
+    subnet_address: bytes = b""
+    """The subnet's first address, packed. It is empty for a prefix length of 0."""
+    cookie: bytes = b""
+    wants_nsid: bool = False
+    wants_keepalive: bool = False
+    error: str = ""
+    """The description of a malformed option. All other fields are then empty."""
 
 
-@dataclass(frozen=True, slots=True)
-class Edns:
-    """A query's OPT record.
+_NO_OPTIONS = EdnsOptions()
 
-    `error` describes a malformed option. `cookie` is the first COOKIE option (RFC 7873 section 5.2).
-    `compact_ok` allows NXDOMAIN in a compact denial (RFC 9824 section 5.1). `has_no_options_except_ecs` means
-    that there is no option except Client Subnet, so an identical query is likely to follow.
-    """
+
+class Edns(msgspec.Struct, frozen=True):
+    """A query's OPT record. `compact_ok` allows NXDOMAIN in a compact denial (RFC 9824 section 5.1)."""
 
     udp_size: int
     version: int
     dnssec_ok: bool
-    subnet: ClientSubnet | None = None
-    wants_nsid: bool = False
-    wants_keepalive: bool = False
-    cookie: bytes = b""
-    error: str | None = None
-    has_no_options_except_ecs: bool = True
-    compact_ok: bool = False
+    compact_ok: bool
+    options: EdnsOptions
 
 
 def read_edns(records: Sequence[RawRecord], transport: str) -> Edns | None:
@@ -143,31 +128,27 @@ def read_edns(records: Sequence[RawRecord], transport: str) -> Edns | None:
     record = opt_records[0]
     if not record.has_root_owner:
         raise MalformedMessageError("the OPT record's owner isn't the root (RFC 6891 section 6.1.2)")
-    base = Edns(
+    version = (record.ttl >> 16) & 0xFF
+    options = read_options(record.rdata, transport)
+    return Edns(
         udp_size=max(512, record.rclass),
-        version=(record.ttl >> 16) & 0xFF,
+        version=version,
         dnssec_ok=bool(record.ttl & _DO),
         compact_ok=record.ttl & (_DO | _CO) == _DO | _CO,
+        options=_NO_OPTIONS if version else options,
     )
-    options = split_options(record.rdata)
-    if base.version:
-        return base
-    return _with_options(base, options, transport)
 
 
 def split_options(rdata: bytes) -> list[tuple[int, bytes]]:
     """Split OPT RDATA into (code, data) pairs. Raises MalformedMessageError if an option is truncated."""
     options = []
-    offset = 0
-    while offset < len(rdata):
-        if offset + 4 > len(rdata):
-            raise MalformedMessageError("an EDNS option is truncated")
-        code, length = _OPTION.unpack_from(rdata, offset)
-        offset += 4
-        if offset + length > len(rdata):
-            raise MalformedMessageError("an EDNS option's data is truncated")
-        options.append((code, rdata[offset : offset + length]))
-        offset += length
+    end, size = 0, len(rdata)
+    while (start := end + 4) <= size:
+        code, length = _OPTION.unpack_from(rdata, end)
+        end = start + length
+        options.append((code, rdata[start:end]))
+    if end != size:
+        raise MalformedMessageError("an EDNS option is truncated")
     return options
 
 
@@ -183,62 +164,70 @@ def has_option(query: bytes, option_code: int) -> bool:
         return False
 
 
-def _with_options(base: Edns, options: Sequence[tuple[int, bytes]], transport: str) -> Edns:
-    subnet: ClientSubnet | None = None
+def read_options(rdata: bytes, transport: str) -> EdnsOptions:
+    """Parse a query's OPT RDATA. Raises MalformedMessageError if an option is truncated."""
+    subnet = subnet_address = cookie = b""
     nsid = keepalive = False
-    cookie = b""
-    error: str | None = None
-    for code, data in options:
+    for code, data in split_options(rdata):
         if code == ECS:
-            parsed = subnet_from_wire(data)
-            if isinstance(parsed, str):
-                error = parsed
-            elif subnet is None:
-                subnet = parsed
-        elif code == NSID:
-            nsid = True
-            if data:
-                error = "NSID carries data in a query (RFC 5001 section 2.1)"
-        elif code == KEEPALIVE and transport != "udp":
-            keepalive = True
-            if data:
-                error = "keep-alive carries data in a query (RFC 7828 section 3.2.1)"
+            address = subnet_from_wire(data)
+            if isinstance(address, str):
+                return EdnsOptions(error=address)
+            if not subnet:
+                subnet, subnet_address = data, address
         elif code == COOKIE and not cookie:
-            cookie = data
             if not is_valid_cookie_length(data):
-                error = "invalid cookie length (RFC 7873 section 5.2.2)"
-    return Edns(
-        udp_size=base.udp_size,
-        version=base.version,
-        dnssec_ok=base.dnssec_ok,
-        subnet=None if error else subnet,
-        wants_nsid=nsid and not error,
-        wants_keepalive=keepalive and not error,
-        cookie=b"" if error else cookie,
-        error=error,
-        has_no_options_except_ecs=all(code == ECS for code, _ in options),
-        compact_ok=base.compact_ok,
-    )
+                return EdnsOptions(error="invalid cookie length (RFC 7873 section 5.2.2)")
+            cookie = data
+        elif code == NSID:
+            if data:
+                return EdnsOptions(error="NSID carries data in a query (RFC 5001 section 2.1)")
+            nsid = True
+        elif code == KEEPALIVE and transport != "udp":
+            if data:
+                return EdnsOptions(error="keep-alive carries data in a query (RFC 7828 section 3.2.1)")
+            keepalive = True
+    return EdnsOptions(subnet, subnet_address, cookie, nsid, keepalive)
 
 
-def subnet_from_wire(data: bytes) -> ClientSubnet | str:
-    """Parse a Client Subnet option, or return the reason for FORMERR (RFC 7871 section 7.1.2)."""
+def subnet_from_wire(data: bytes) -> bytes | str:
+    """Return `EdnsOptions.subnet_address`, or the reason for FORMERR (RFC 7871 section 7.1.2)."""
     if len(data) < 4:
         return "client subnet: shorter than 4 bytes"
-    family, source, scope = struct.unpack_from("!HBB", data)
+    family, source, scope = _SUBNET.unpack_from(data)
     address = data[4:]
-    bits = {1: 32, 2: 128}.get(family)
-    if bits is None:
+    address_size = _ADDRESS_SIZES.get(family)
+    if address_size is None:
         return f"client subnet: unknown family {family}"
     if scope:
         return "client subnet: the scope in a query isn't 0"
-    if source > bits:
+    if source > 8 * address_size:
         return f"client subnet: invalid source prefix length {source}"
     if len(address) != (source + 7) // 8:
         return "client subnet: the address length doesn't match the source prefix length"
     if source % 8 and address[-1] & (0xFF >> (source % 8)):
         return "client subnet: bits are set beyond the source prefix length"
-    return ClientSubnet(family, source, address)
+    return address and address.ljust(address_size, b"\0")
+
+
+def response_options(
+    asked: EdnsOptions, server_cookie: bytes, nsid: bytes, keepalive_s: float | None
+) -> bytes:
+    """Encode the options that answer a query's. A client subnet comes first, with scope 0."""
+    options = asked.subnet and _OPTION.pack(ECS, len(asked.subnet)) + asked.subnet
+    if server_cookie:
+        cookie = asked.cookie[:CLIENT_SIZE] + server_cookie
+        options += _OPTION.pack(COOKIE, len(cookie)) + cookie
+    if asked.wants_nsid and nsid:
+        options += option_to_wire(NSID, nsid)
+    if asked.wants_keepalive and keepalive_s is not None:
+        options += option_to_wire(KEEPALIVE, min(65535, int(keepalive_s * 10)).to_bytes(2, "big"))
+    return options
+
+
+def with_scope(options: bytes, scope_prefixlen: int) -> bytes:
+    """Set the scope of the client subnet in the result of `response_options` (RFC 7871 section 7.2.1)."""
+    return options[:7] + scope_prefixlen.to_bytes() + options[8:] if scope_prefixlen else options
 
 
 def opt_to_wire(
@@ -256,13 +245,8 @@ def opt_to_wire(
     """Build the response's OPT record, with version 0. It copies DO, and also CO for a signed zone. Other
     flags are 0, and unknown options are not echoed.
     """
-    options = b"" if query_edns.subnet is None else query_edns.subnet.to_wire(scope_prefixlen)
-    if query_edns.cookie and server_cookie:
-        options += option_to_wire(COOKIE, query_edns.cookie[:CLIENT_SIZE] + server_cookie)
-    if query_edns.wants_nsid and nsid:
-        options += option_to_wire(NSID, nsid)
-    if query_edns.wants_keepalive and keepalive_s is not None:
-        options += option_to_wire(KEEPALIVE, min(65535, int(keepalive_s * 10)).to_bytes(2, "big"))
+    options = response_options(query_edns.options, server_cookie, nsid, keepalive_s)
+    options = with_scope(options, scope_prefixlen)
     if ede is not None:
         options += option_to_wire(EDE, ede.to_bytes(2, "big") + ede_text.encode())
     flags = (_DO if query_edns.dnssec_ok else 0) | (_CO if echo_compact_ok and query_edns.compact_ok else 0)

@@ -7,8 +7,9 @@ writer compresses only the names that RFC 3597 section 4 allows.
 
 import struct
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass
 from enum import IntEnum
+
+import msgspec
 
 HEADER = struct.Struct("!HHHHHH")
 _RR_HEADER = struct.Struct("!HHIH")
@@ -73,12 +74,15 @@ TARGET_OFFSET: Mapping[int, int] = {
 """The offset of the target name in RDATA, for types that need additional section processing."""
 
 
+_NAME_OFFSETS: Mapping[int, int] = {RRType.NS: 0, RRType.CNAME: 0, RRType.SOA: 0, RRType.PTR: 0, RRType.MX: 2}
+"""The offset of the first name in RDATA, for the types whose names are compressed."""
+
+
 class MalformedMessageError(Exception):
     """A malformed DNS message, which is answered with FORMERR."""
 
 
-@dataclass(frozen=True, slots=True)
-class Rrset:
+class Rrset(msgspec.Struct, frozen=True):
     """An RRset that is ready to be written. `owner` keeps its case."""
 
     owner: bytes
@@ -87,8 +91,7 @@ class Rrset:
     rdatas: tuple[bytes, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Question:
+class Question(msgspec.Struct, frozen=True):
     """The question. `name` keeps its case, and `wire` is the whole section."""
 
     name: bytes
@@ -99,7 +102,13 @@ class Question:
 
 
 def question_from_wire(message: bytes) -> Question:
-    """Parse the question. Its name cannot be compressed, because no name precedes it."""
+    end = question_name_end(message)
+    qtype, qclass = _QUESTION.unpack_from(message, end)
+    return Question(message[12:end], qtype, qclass, message[12 : end + 4], end + 4)
+
+
+def question_name_end(message: bytes) -> int:
+    """Validate the question, and return the offset after its name, which cannot be compressed."""
     end = 12
     size = len(message)
     while True:
@@ -115,12 +124,10 @@ def question_from_wire(message: bytes) -> Question:
         raise MalformedMessageError("the question's name is longer than 255 bytes")
     if end + 4 > size:
         raise MalformedMessageError("the question is truncated")
-    qtype, qclass = _QUESTION.unpack_from(message, end)
-    return Question(message[12:end], qtype, qclass, message[12 : end + 4], end + 4)
+    return end
 
 
-@dataclass(frozen=True, slots=True)
-class RawRecord:
+class RawRecord(msgspec.Struct, frozen=True):
     """A record that follows a query's question.
 
     `has_root_owner` means that its owner is the uncompressed root.
@@ -198,32 +205,30 @@ class MessageWriter:
 
     def rrset(self, rrset: Rrset) -> int:
         """Write an RRset and return the number of records."""
+        buffer, rtype = self.buffer, rrset.rtype
         for rdata in rrset.rdatas:
             self.name(rrset.owner)
-            self.buffer += _RR_HEADER.pack(rrset.rtype, CLASS_IN, rrset.ttl, 0)
-            start = len(self.buffer)
-            self._rdata(rrset.rtype, rdata)
-            self.buffer[start - 2 : start] = (len(self.buffer) - start).to_bytes(2, "big")
+            buffer += _RR_HEADER.pack(rtype, CLASS_IN, rrset.ttl, len(rdata))
+            if rtype in _NAME_OFFSETS:
+                start = len(buffer)
+                self._compressed_rdata(rtype, rdata)
+                buffer[start - 2 : start] = (len(buffer) - start).to_bytes(2, "big")
+            else:
+                buffer += rdata
         return len(rrset.rdatas)
 
     def rrsets(self, rrsets: Iterable[Rrset]) -> int:
         """Write several RRsets and return the number of records."""
-        return sum(self.rrset(rrset) for rrset in rrsets)
+        return sum(map(self.rrset, rrsets))
 
-    def _rdata(self, rtype: int, rdata: bytes) -> None:
-        if rtype in (RRType.NS, RRType.CNAME, RRType.PTR):
-            self.name(rdata)
-        elif rtype == RRType.MX:
-            self.buffer += rdata[:2]
-            self.name(rdata[2:])
-        elif rtype == RRType.SOA:
-            mname_end = name_end(rdata, 0)
-            rname_end = name_end(rdata, mname_end)
-            self.name(rdata[:mname_end])
-            self.name(rdata[mname_end:rname_end])
-            self.buffer += rdata[rname_end:]
-        else:
-            self.buffer += rdata
+    def _compressed_rdata(self, rtype: int, rdata: bytes) -> None:
+        start = _NAME_OFFSETS[rtype]
+        self.buffer += rdata[:start]
+        for _ in range(2 if rtype == RRType.SOA else 1):
+            end = name_end(rdata, start)
+            self.name(rdata[start:end])
+            start = end
+        self.buffer += rdata[start:]
 
 
 def name_end(rdata: bytes, offset: int) -> int:
@@ -233,17 +238,22 @@ def name_end(rdata: bytes, offset: int) -> int:
     return offset + 1
 
 
+def placeholder_labels(size: int) -> bytes:
+    """Return labels of `size` bytes in total, which are no host name's. `size` must not be 1."""
+    labels = b""
+    while size:
+        label_size = min(size, 62) if size != 63 else 61
+        labels += bytes((label_size - 1,)) + b"\xff" * (label_size - 1)
+        size -= label_size
+    return labels
+
+
 def section_to_wire(origin: bytes, origin_offset_in_qname: int, rrsets: Iterable[Rrset]) -> bytes:
     """Render records to follow any question whose name has `origin` at offset 12 + `origin_offset_in_qname`.
 
     The placeholder labels match no real name, so the compression pointers are valid for every such question.
     """
-    prefix = b""
-    remaining = origin_offset_in_qname
-    while remaining:
-        size = min(remaining, 62) if remaining != 63 else 61
-        prefix += bytes((size - 1,)) + b"\xff" * (size - 1)
-        remaining -= size
+    prefix = placeholder_labels(origin_offset_in_qname)
     writer = MessageWriter(Question(prefix + origin, 1, 1, b"\0\1\0\1", 0))
     start = len(writer.buffer)
     writer.rrsets(rrsets)

@@ -4,8 +4,8 @@
 A lookup returns the response sections and a trace of its steps. gtm.dns.answer encodes them.
 """
 
-from dataclasses import replace
-from typing import NamedTuple
+import msgspec
+from msgspec.structs import replace
 
 from gtm.dns.answer_table.steering import (
     Shares,
@@ -30,7 +30,7 @@ _HINFO_RFC8482 = b"\x07RFC8482\x00"
 _HINFO_TTL = 3600
 
 
-class _TableLookupContext(NamedTuple):
+class _TableLookupContext(msgspec.Struct, frozen=True):
     table: AnswerTable
     qtype: int
     locality_index: int
@@ -106,7 +106,6 @@ def _look_up_in_zone(
         if RRType.DNAME in node.sets and ancestor != lower_name:
             return _apply_dname(request, name, ancestor, node, result)
     if encloser == lower_name:
-        result.any_name_matched_exactly = True
         return _answer_node(request, zone.nodes[lower_name], name, lower_name, result)
     wildcard = WILDCARD + encloser
     node = zone.nodes.get(wildcard)
@@ -116,7 +115,6 @@ def _look_up_in_zone(
         result.authority.append(negative_soa(request.table, zone))
         return None
     result.steps.append(LookupStep(LookupStepKind.WILDCARD, name, wildcard))
-    result.used_wildcard_or_dname = True
     return _answer_node(request, node, name, wildcard, result)
 
 
@@ -154,7 +152,6 @@ def _apply_dname(
     result.prefix_by_dname_owner[dname_owner] = prefix.lower()
     target = prefix + dname.rdatas[0]
     result.steps.append(LookupStep(LookupStepKind.DNAME, dname_owner, dname.rdatas[0]))
-    result.used_wildcard_or_dname = True
     if earlier_prefix is None:
         result.answer.append(Rrset(name[len(prefix) :], RRType.DNAME, dname.ttl, dname.rdatas))
     if len(target) > MAX_NAME:
@@ -168,6 +165,7 @@ def _apply_dname(
 def _answer_node(
     request: _TableLookupContext, node: Node, name: bytes, node_name: bytes, result: LookupResult
 ) -> bytes | None:
+    result.varies_by_locality |= bool(node.steered)
     if request.qtype in _DNSSEC_TYPES and result.zone is not None and result.zone.signing is not None:
         # These types exist beside a CNAME (RFC 4035 section 2.5). Signing adds them to the response.
         result.rotation_key = (node_name, request.qtype, request.locality_index)
@@ -340,6 +338,7 @@ def _select_address_hints(
     request: _TableLookupContext, node: Node, name: bytes, result: LookupResult
 ) -> tuple[int, tuple[bytes, ...], tuple[bytes, ...]]:
     """Return the TTL and the IPv4 and IPv6 addresses of one draw, from the same cluster unless multivalue."""
+    result.varies_by_locality = True
     if _cnames_in_use(request, node) is not None:  # hints would bypass the CNAME's share
         return node.steered_ttl or 0, (), ()
     addresses: dict[int, tuple[bytes, ...]] = {}

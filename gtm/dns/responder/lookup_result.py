@@ -2,9 +2,9 @@
 """The result of an authoritative lookup: its response sections, selected cluster and trace of steps."""
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import NamedTuple
+
+import msgspec
 
 from gtm.dns.answer_table.steering import (
     Shares,
@@ -42,7 +42,7 @@ class LookupStepKind(StrEnum):
     UNRESOLVED = "unresolved"
 
 
-class LookupStep(NamedTuple):
+class LookupStep(msgspec.Struct, frozen=True):
     """One step of a lookup, with the `name` at which it happened and the data that it used."""
 
     kind: LookupStepKind
@@ -50,8 +50,7 @@ class LookupStep(NamedTuple):
     related_name_or_cluster: bytes = b""
 
 
-@dataclass(frozen=True, slots=True)
-class SteeredSelection:
+class SteeredSelection(msgspec.Struct, frozen=True):
     """The steered set behind an answer, and the selected cluster.
 
     `affinity_prefixlen` is the length of the client prefix that shares this answer, or None without affinity.
@@ -63,37 +62,35 @@ class SteeredSelection:
     shares: Shares
     cluster: str
     affinity_prefixlen: int | None = None
-    reason_by_cluster_index: Mapping[int, str] = field(default_factory=dict)
+    reason_by_cluster_index: Mapping[int, str] = msgspec.field(default_factory=dict)
     cname_cluster_indices: frozenset[int] = frozenset()
 
 
-@dataclass(slots=True)
-class LookupResult:
+class LookupResult(msgspec.Struct):
     """The result of a lookup.
 
     `glue` must fit in the response, but `additional` may be dropped. `rotation_key` is the name, type and
     locality of the final answer, and identifies its rotation counter; `rotated_record_count` is the number of
-    records to rotate. `any_name_matched_exactly` means that the QNAME or a CNAME target has a node.
-    `used_wildcard_or_dname` means that a wildcard or DNAME was used. `caveat` is sent as an extended error.
+    records to rotate. `varies_by_locality` means that a steered name took part.
+    `caveat` is sent as an extended error.
     `is_signed` means that the last name's zone, and this result, are signed.
     """
 
     rcode: Rcode = Rcode.NOERROR
     authoritative: bool = True
     zone: ZoneTable | None = None
-    answer: list[Rrset] = field(default_factory=list)
-    authority: list[Rrset] = field(default_factory=list)
-    glue: list[Rrset] = field(default_factory=list)
-    additional: list[Rrset] = field(default_factory=list)
+    answer: list[Rrset] = msgspec.field(default_factory=list)
+    authority: list[Rrset] = msgspec.field(default_factory=list)
+    glue: list[Rrset] = msgspec.field(default_factory=list)
+    additional: list[Rrset] = msgspec.field(default_factory=list)
     selection: SteeredSelection | None = None
     rotation_key: NameTypeAndLocality = (b"", 0, 0)
     rotated_record_count: int = 1
-    any_name_matched_exactly: bool = False
-    used_wildcard_or_dname: bool = False
+    varies_by_locality: bool = False
     caveat: DegradedAnswerReason = DegradedAnswerReason.NONE
     is_signed: bool = False
-    steps: list[LookupStep] = field(default_factory=list)
-    prefix_by_dname_owner: dict[bytes, bytes] = field(default_factory=dict)
+    steps: list[LookupStep] = msgspec.field(default_factory=list)
+    prefix_by_dname_owner: dict[bytes, bytes] = msgspec.field(default_factory=dict)
     """For each DNAME that was applied, the labels below its owner."""
 
     def cycle(self, table: AnswerTable) -> VariantCycle:

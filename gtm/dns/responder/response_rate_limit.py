@@ -7,13 +7,12 @@ exempts TCP and valid cookies.
 """
 
 from enum import StrEnum
-from typing import NamedTuple
 
 import msgspec
 
 from gtm.dns.dnssec.records import NXNAME_BITMAP
-from gtm.dns.geo.ranges import IPAddress, unmapped
-from gtm.dns.protocol.message import MalformedMessageError, question_from_wire
+from gtm.dns.geo.ranges import unmapped_packed
+from gtm.dns.protocol.message import MalformedMessageError, question_name_end
 
 _MAX_ACCOUNTS = 20000
 
@@ -35,6 +34,11 @@ class RateLimitAction(StrEnum):
     SEND = "send"
     SLIP = "slip"
     DROP = "drop"
+
+
+_ANSWER = ResponseKind.ANSWER
+_SEND, _SLIP, _DROP = RateLimitAction.SEND, RateLimitAction.SLIP, RateLimitAction.DROP
+"""Reading a member from its enum takes longer than a dictionary lookup."""
 
 
 class ResponseRateLimits(msgspec.Struct, frozen=True, kw_only=True):
@@ -72,13 +76,10 @@ class ResponseRateLimits(msgspec.Struct, frozen=True, kw_only=True):
         }
 
 
-class _RateLimitAccount:
-    __slots__ = ("balance", "limited_count", "updated_at")
-
-    def __init__(self, updated_at: int, balance: int) -> None:
-        self.updated_at = updated_at
-        self.balance = balance
-        self.limited_count = 0
+class _RateLimitAccount(msgspec.Struct, gc=False):
+    updated_at: int
+    balance: int
+    limited_count: int = 0
 
 
 _RateLimitAccountKey = tuple[bytes, ResponseKind, bytes]
@@ -105,76 +106,68 @@ class RateLimiter:
         `now` is monotonic.
         """
         action = self._spend((client_network, kind, response_key), self._rates[kind], now)
-        all_rate = self._rates[ResponseKind.ALL]
-        if action is RateLimitAction.SEND and all_rate:
+        all_rate = self.limits.all_per_s
+        if action is _SEND and all_rate:
             kind = ResponseKind.ALL
             action = self._spend((client_network, kind, b""), all_rate, now)
-        if action is not RateLimitAction.SEND:
+        if action is not _SEND:
             self.counts[kind, action] = self.counts.get((kind, action), 0) + 1
         return action
 
     def _spend(self, key: _RateLimitAccountKey, rate_per_s: int, now: float) -> RateLimitAction:
         if not rate_per_s:
-            return RateLimitAction.SEND
-        account = self._account(key, rate_per_s, int(now))
-        account.balance -= 1
-        if account.balance >= 0:
-            return RateLimitAction.SEND
-        account.balance = max(account.balance, -rate_per_s * self.limits.window_s)
-        account.limited_count += 1
-        slip = self.limits.slip
-        return RateLimitAction.SLIP if slip and account.limited_count % slip == 0 else RateLimitAction.DROP
-
-    def _account(self, key: _RateLimitAccountKey, rate_per_s: int, now_s: int) -> _RateLimitAccount:
-        """Return the account, credited for the time since its last use."""
-        account = self._recent_accounts.get(key)
-        if account is None:
-            account = self._older_accounts.pop(key, None)
-            if account is None:
-                account = _RateLimitAccount(now_s, rate_per_s)
-            if len(self._recent_accounts) >= _MAX_ACCOUNTS:
-                self._older_accounts, self._recent_accounts = self._recent_accounts, {}
-            self._recent_accounts[key] = account
+            return _SEND
+        now_s = int(now)
+        account = self._recent_accounts.get(key) or self._add_account(key, rate_per_s, now_s)
         if now_s > account.updated_at:
             account.balance = min(rate_per_s, account.balance + rate_per_s * (now_s - account.updated_at))
             account.updated_at = now_s
+        account.balance -= 1
+        if account.balance >= 0:
+            return _SEND
+        account.balance = max(account.balance, -rate_per_s * self.limits.window_s)
+        account.limited_count += 1
+        slip = self.limits.slip
+        return _SLIP if slip and account.limited_count % slip == 0 else _DROP
+
+    def _add_account(self, key: _RateLimitAccountKey, rate_per_s: int, now_s: int) -> _RateLimitAccount:
+        """Add a new account, or one of the older generation, to the recent generation."""
+        account = self._older_accounts.pop(key, None) or _RateLimitAccount(now_s, rate_per_s)
+        if len(self._recent_accounts) >= _MAX_ACCOUNTS:
+            self._older_accounts, self._recent_accounts = self._recent_accounts, {}
+        self._recent_accounts[key] = account
         return account
 
 
-def client_prefix(address: IPAddress, limits: ResponseRateLimits) -> bytes:
+def client_prefix(packed_address: bytes, limits: ResponseRateLimits) -> bytes:
     """Return the client network that identifies an account. IPv4 and IPv6 never share one."""
-    address = unmapped(address)
-    length = limits.v4_prefix if address.version == 4 else limits.v6_prefix
-    host_bits = (32 if address.version == 4 else 128) - length
-    return (int(address) >> host_bits << host_bits).to_bytes(len(address.packed), "big")
+    address = unmapped_packed(packed_address)
+    host_bits = 32 - limits.v4_prefix if len(address) == 4 else 128 - limits.v6_prefix
+    return (int.from_bytes(address) >> host_bits << host_bits).to_bytes(len(address))
 
 
-class ResponseClass(NamedTuple):
-    """A response's kind and the name for its account. For NXDOMAIN that is the zone's name."""
+def classify_response(reply: bytes) -> tuple[ResponseKind, bytes]:
+    """Return the kind of one of this server's responses, and the name for its account.
 
-    kind: ResponseKind
-    response_key: bytes
-
-
-def classify_response(reply: bytes) -> ResponseClass:
-    """Classify one of this server's responses from its wire format."""
+    For NXDOMAIN that is the zone's name.
+    """
     rcode, authoritative = reply[3] & 0xF, reply[2] & 0x04
     if rcode not in (0, 3, 6):
-        return ResponseClass(ResponseKind.ERROR, b"")
+        return ResponseKind.ERROR, b""
     try:
-        question = question_from_wire(reply)
+        question_end = question_name_end(reply) + 4
     except MalformedMessageError:
-        return ResponseClass(ResponseKind.ERROR, b"")
-    name = question.name.lower()
+        return ResponseKind.ERROR, b""
+    name = reply[12 : question_end - 4].lower()
     if rcode:
-        return ResponseClass(ResponseKind.NXDOMAIN, _first_owner(reply, question.end_offset, name))
+        return ResponseKind.NXDOMAIN, _first_owner(reply, question_end, name)
     if not authoritative:
-        return ResponseClass(ResponseKind.REFERRAL, _first_owner(reply, question.end_offset, name))
-    if reply[6:8] == b"\0\0" and not reply[2] & 0x02:
+        return ResponseKind.REFERRAL, _first_owner(reply, question_end, name)
+    if not (reply[7] or reply[6] or reply[2] & 0x02):
         if NXNAME_BITMAP in reply:  # a compact denial, which has NXNAME instead of NXDOMAIN
-            return ResponseClass(ResponseKind.NXDOMAIN, _first_owner(reply, question.end_offset, name))
-        return ResponseClass(ResponseKind.NODATA, name)
-    return ResponseClass(ResponseKind.ANSWER, name + question.qtype.to_bytes(2, "big"))
+            return ResponseKind.NXDOMAIN, _first_owner(reply, question_end, name)
+        return ResponseKind.NODATA, name
+    return _ANSWER, name + reply[question_end - 4 : question_end - 2]
 
 
 def _first_owner(reply: bytes, question_end: int, qname: bytes) -> bytes:
@@ -189,7 +182,7 @@ def _first_owner(reply: bytes, question_end: int, qname: bytes) -> bytes:
 def slip_response(reply: bytes, query: bytes) -> bytes:
     """Build a slip response: the question, the TC flag, and an empty OPT record if the query had one."""
     try:
-        question_end = question_from_wire(reply).end_offset
+        question_end = question_name_end(reply) + 4
     except MalformedMessageError:
         return reply
     opt = b""

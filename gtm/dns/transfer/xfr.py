@@ -118,7 +118,7 @@ def _request_from_wire(message: bytes) -> _TransferRequest:
     ]
     if counts[2] != 1 or question.qclass != CLASS_IN or end != len(message):
         raise MalformedMessageError("not a query with exactly one question")
-    if edns is not None and (edns.error or edns.version):
+    if edns is not None and (edns.options.error or edns.version):
         raise MalformedMessageError("invalid EDNS options")
     if question.qtype == RRType.AXFR:
         return _TransferRequest(question, edns, None)

@@ -9,14 +9,12 @@ import ctypes
 import mmap
 import socket
 import struct
-from array import array
 from collections.abc import Sequence
 from ipaddress import ip_address
-from itertools import accumulate
 
 BATCH_SIZE = 64
 _MAX_DATAGRAM_BYTES = 4096
-_OFFSETS = range(0, BATCH_SIZE * _MAX_DATAGRAM_BYTES, _MAX_DATAGRAM_BYTES)
+_OFFSETS = tuple(range(0, BATCH_SIZE * _MAX_DATAGRAM_BYTES, _MAX_DATAGRAM_BYTES))
 
 _IP_PKTINFO = 8
 """The Linux value, which Python's socket module does not define."""
@@ -27,6 +25,7 @@ _PKTINFO_BYTES = {socket.AF_INET: 12, socket.AF_INET6: 20}
 _INT_BYTES = ctypes.sizeof(ctypes.c_uint)
 
 _libc = ctypes.CDLL(None)
+_recvmmsg, _sendmmsg = _libc.recvmmsg, _libc.sendmmsg
 
 
 class _Header(ctypes.Structure):
@@ -49,6 +48,9 @@ class _Message(ctypes.Structure):
     _fields_ = (("header", _Header), ("size", ctypes.c_uint))
 
 
+_MESSAGE_BYTES = ctypes.sizeof(_Message)
+
+
 def _address_of(buffer: mmap.mmap) -> int:
     return ctypes.addressof(ctypes.c_char.from_buffer(buffer))
 
@@ -66,22 +68,21 @@ def _column(buffer: mmap.mmap, offset: int, row_bytes: int) -> memoryview:
 class MessageArray:
     """The argument of recvmmsg or sendmmsg: `count` messages with one buffer each.
 
-    Message i uses the i-th equal part of `peers` and `controls`. Its buffer is at the memory address
-    `starts[i]`, and has `capacities[i]` bytes. The kernel reports in `sizes[i]` how many it transferred.
+    Message i uses the i-th equal part of `data`, `peers` and `controls`. `capacities[i]` limits its data, and
+    the kernel reports in `sizes[i]` how many bytes it transferred.
     """
 
     def __init__(self, count: int, data: mmap.mmap, peers: mmap.mmap, controls: mmap.mmap | None) -> None:
         self._buffers = data, peers, controls  # the kernel follows pointers into these
         vector_bytes = 2 * ctypes.sizeof(ctypes.c_void_p)
-        vectors, messages = _allocate(count * vector_bytes), _allocate(count * ctypes.sizeof(_Message))
-        self.data_address = _address_of(data)
-        self.starts = memoryview(vectors).cast("L")[0::2]
+        vectors, messages = _allocate(count * vector_bytes), _allocate(count * _MESSAGE_BYTES)
+        starts = memoryview(vectors).cast("L")[0::2]
         self.capacities = memoryview(vectors).cast("L")[1::2]
-        self.sizes = _column(messages, _Message.size.offset, ctypes.sizeof(_Message))
+        self.sizes = _column(messages, _Message.size.offset, _MESSAGE_BYTES)
         self._messages = (_Message * count).from_buffer(messages)
         for index, message in enumerate(self._messages):
             self.capacities[index] = len(data) // count
-            self.starts[index] = self.data_address + index * self.capacities[index]
+            starts[index] = _address_of(data) + index * self.capacities[index]
             header = message.header
             header.vectors, header.vector_count = _address_of(vectors) + index * vector_bytes, 1
             header.name_size = len(peers) // count
@@ -92,15 +93,15 @@ class MessageArray:
 
     def receive(self, fd: int) -> int:
         """Return the number of datagrams received. An error, such as one from ICMP, gives 0."""
-        count: int = _libc.recvmmsg(fd, self._messages, len(self._messages), 0, None)
-        return max(count, 0)
+        count: int = _recvmmsg(fd, self._messages, len(self._messages), 0, None)
+        return count if count > 0 else 0
 
     def send(self, fd: int, start: int, end: int) -> int:
         """Send the messages from `start` to just before `end`, and return how many the kernel rejected."""
         rejected = 0
         while start < end:
-            first = ctypes.byref(self._messages, start * ctypes.sizeof(_Message))
-            sent = _libc.sendmmsg(fd, first, end - start, 0)
+            first = ctypes.byref(self._messages, start * _MESSAGE_BYTES)
+            sent = _sendmmsg(fd, first, end - start, 0)
             if sent <= 0:
                 sent = 1
                 rejected += 1
@@ -120,13 +121,12 @@ class BatchSocket:
         peer_format = _PEER_FORMATS[sock.family]
         self._peer_readers = [struct.Struct(peer_format * count) for count in range(BATCH_SIZE + 1)]
         self._peers = _allocate(self._peer_readers[BATCH_SIZE].size)
-        self._queries = _allocate(BATCH_SIZE * _MAX_DATAGRAM_BYTES)
-        self._responses = _allocate(BATCH_SIZE * _MAX_DATAGRAM_BYTES)
+        self._data = _allocate(BATCH_SIZE * _MAX_DATAGRAM_BYTES)
         self._interface_columns: tuple[memoryview, memoryview] | None = None
         is_wildcard = ip_address(sock.getsockname()[0]).is_unspecified
         controls = self._enable_packet_info() if is_wildcard else None
-        self._incoming = MessageArray(BATCH_SIZE, self._queries, self._peers, controls)
-        self._outgoing = MessageArray(BATCH_SIZE, self._responses, self._peers, controls)
+        self._incoming = MessageArray(BATCH_SIZE, self._data, self._peers, controls)
+        self._outgoing = MessageArray(BATCH_SIZE, self._data, self._peers, controls)
 
     def _enable_packet_info(self) -> mmap.mmap:
         """Return the buffer for packet info. Routing picks the interface, except for link-local peers."""
@@ -152,9 +152,9 @@ class BatchSocket:
     def receive(self) -> tuple[list[bytes], tuple[bytes, ...]]:
         """Return up to `BATCH_SIZE` waiting datagrams, and the packed source address of each."""
         count = self._incoming.receive(self._fd)
-        queries = self._queries
-        places = zip(_OFFSETS, self._incoming.sizes[:count].tolist(), strict=False)
-        datagrams = [queries[offset : offset + size] for offset, size in places]
+        data = self._data
+        sizes = self._incoming.sizes
+        datagrams = [data[(offset := _OFFSETS[index]) : offset + sizes[index]] for index in range(count)]
         return datagrams, self._peer_readers[count].unpack_from(self._peers)
 
     def reply(self, responses: Sequence[bytes]) -> int:
@@ -162,18 +162,18 @@ class BatchSocket:
 
         Return how many the kernel rejected, for lack of a route or of buffer space. Their clients will retry.
         """
-        outgoing, count = self._outgoing, len(responses)
-        data, sizes = b"".join(responses), list(map(len, responses))
-        self._responses[: len(data)] = data
-        outgoing.capacities[:count] = array("L", sizes)
-        outgoing.starts[:count] = array("L", accumulate(sizes, initial=outgoing.data_address))[:count]
         if self._interface_columns is not None:
             interfaces, wanted = self._interface_columns
-            interfaces[:count] = wanted[:count]
-        sizes.append(0)
-        start = rejected = 0
-        while start < count:
-            end = sizes.index(0, start)
-            rejected += outgoing.send(self._fd, start, end)
-            start = end + 1
-        return rejected
+            interfaces[: len(responses)] = wanted[: len(responses)]
+        outgoing, data = self._outgoing, self._data
+        capacities = outgoing.capacities
+        unsent = rejected = 0
+        for index, response in enumerate(responses):
+            if response:
+                size = capacities[index] = len(response)
+                offset = _OFFSETS[index]
+                data[offset : offset + size] = response
+            else:
+                rejected += outgoing.send(self._fd, unsent, index)
+                unsent = index + 1
+        return rejected + outgoing.send(self._fd, unsent, len(responses))

@@ -184,7 +184,7 @@ def test_rate_limits_count_a_compact_denial_as_nxdomain() -> None:
         wire = answer(query, CLIENT, TABLE, now=NOW, secrets=SECRETS)
         assert wire is not None
         assert classify_response(wire) == (ResponseKind.NXDOMAIN, b"\7example\3com\0")
-    assert classify_response(answer_to("www.example.com", "AAAA")).kind is ResponseKind.NODATA
+    assert classify_response(answer_to("www.example.com", "AAAA"))[0] is ResponseKind.NODATA
 
 
 def test_nsec_and_rrsig_queries_are_answered() -> None:

@@ -114,7 +114,7 @@ def test_sent_responses_never_exceed_the_rate_plus_one_burst(
 )  # fmt: skip
 def test_clients_are_grouped_by_their_24_or_56_bit_prefix(client: str, prefix: str) -> None:
     """ISC RRL: the victim of an attack is a network. Other servers use the same prefix lengths."""
-    assert client_prefix(ip_address(client), ResponseRateLimits()).hex() == prefix
+    assert client_prefix(ip_address(client).packed, ResponseRateLimits()).hex() == prefix
 
 
 @pytest.mark.parametrize(
@@ -173,7 +173,7 @@ def test_a_valid_cookie_is_exempt_and_a_bad_one_is_not(nocookie_size) -> None:
     for cookie, least, most in ((good, 50, 50), (client + bytes(16), 5, 5), (client, 0, 0)):
         option = dns.edns.GenericOption("10", cookie)
         query = dns.message.make_query("www.example.com", "A", use_edns=0, options=[option]).to_wire()
-        replies = sum(server.answer(query, host, 0.0) is not None for _ in range(50))
+        replies = sum(bool(server.answer(query, ip_address(host).packed, 0.0)) for _ in range(50))
         assert least <= replies <= most
     assert server.counts() == (("answer", "drop", 95),)
 
@@ -185,5 +185,5 @@ def test_name_case_and_hosts_of_one_prefix_share_an_account() -> None:
     for number in range(50):
         name = "www.example.com" if number % 2 else "wWw.example.com"
         query = dns.message.make_query(name, "A", use_edns=0 if number % 3 else -1).to_wire()
-        sent += server.answer(query, f"198.51.100.{number}", 0.0) is not None
+        sent += bool(server.answer(query, bytes((198, 51, 100, number)), 0.0))
     assert sent == 5
