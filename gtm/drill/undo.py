@@ -24,6 +24,7 @@ _FAILURE_KINDS = frozenset(
         "failover-held",
         "forced-up-failing",
         "gateway-out",
+        "host-failing",
         "impaired",
         "link-down",
         "listener-out",

@@ -1,13 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Reads the results of one witness's HTTP checks of ingresses from its stored votes."""
+"""Converts the results of one witness's HTTP checks of ingresses to and from its stored votes."""
 
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
 from gtm.health.ingress_hosts import Ingress
-from gtm.health.ingress_rule import PortResult
+from gtm.health.ingress_rule import NO_RESPONSE, Grade, HostReply, PortResult
 from gtm.health.target_quorum import INGRESS_KEY_SUFFIX
 from gtm.model.vote import AddressVote, PortEvidence, Reply, TargetVotes
+
+
+class History(NamedTuple):
+    """What a host has shown on one port in one cluster, over one IP version."""
+
+    path: str = "/"
+    best: Grade | None = None
+    had_valid_certificate: bool = False
+
+    def at(self, path: str) -> "History":
+        """Of another path, only the fact that the host has responded carries over."""
+        if path == self.path:
+            return self
+        return self._replace(path=path, best=self.best and Grade.ERROR)
 
 
 class StoredPort(NamedTuple):
@@ -16,14 +30,25 @@ class StoredPort(NamedTuple):
     address: str
     host: str
     port: int
-    vote: AddressVote
-    evidence: PortEvidence
+    cluster: str
+    reply: HostReply | None
+    history: History
 
-    @property
-    def result(self) -> PortResult:
-        """A failure that counted when it was stored still counts."""
-        evidence = self.evidence
-        return PortResult(evidence.reply, evidence.has_responded, evidence.is_slow, not self.vote.healthy)
+
+def port_vote(cluster: str, reply: HostReply | None, history: History, *, is_down: bool) -> AddressVote:
+    """Return an entry of `TargetVotes.hosts`."""
+    evidence = PortEvidence(
+        cluster=cluster,
+        reply=reply and _kind(reply),
+        path=history.path,
+        has_responded=bool(history.best),
+        was_up=history.best is Grade.SUCCESS,
+        grade=reply.grade.value if reply else None,
+        status=reply.status if reply else 0,
+        best_grade=None if history.best is None else history.best.value,
+        had_valid_certificate=history.had_valid_certificate,
+    )
+    return AddressVote(not is_down, reply.reason if reply and is_down else "", not reply, evidence=evidence)
 
 
 def stored_ports(ingresses: Mapping[str, Ingress], votes: Iterable[TargetVotes]) -> Iterator[StoredPort]:
@@ -31,38 +56,59 @@ def stored_ports(ingresses: Mapping[str, Ingress], votes: Iterable[TargetVotes])
     for vote in votes:
         for name, ports in (vote.hosts or {}).items():
             host, _, address = name.partition(" ")
+            service_vote = vote.targets.get(address + INGRESS_KEY_SUFFIX, {}).get(address)
+            has_left = service_vote is not None and not service_vote.healthy
             for port, entry in ports.items():
-                evidence = entry.evidence or _older_evidence(entry, vote, address, ingresses.get(address))
-                yield StoredPort(address, host, port, entry, evidence)
+                if evidence := entry.evidence or _assumed_evidence(entry, ingresses.get(address)):
+                    graded = _graded(entry, evidence) or _ungraded(entry, evidence, has_left=has_left)
+                    yield StoredPort(address, host, port, evidence.cluster, *graded)
 
 
 def stored_results(
     ingresses: Mapping[str, Ingress], votes: Iterable[TargetVotes]
 ) -> dict[str, dict[str, dict[int, PortResult]]]:
     """Return the input of `gtm.health.ingress_rule.apply_rule`, from one witness's votes on all services."""
-    entries = list(stored_ports(ingresses, votes))
-    up_clusters: dict[str, set[str]] = {}
-    for each in entries:
-        if each.evidence.was_up:
-            up_clusters.setdefault(each.host, set()).add(each.evidence.cluster)
     results: dict[str, dict[str, dict[int, PortResult]]] = {}
-    for each in entries:
-        result = each.result
-        if up_clusters.get(each.host, set()) - {each.evidence.cluster}:
-            result = result._replace(was_up_elsewhere=True)
-        if each.address in ingresses:
-            results.setdefault(each.address, {}).setdefault(each.host, {})[each.port] = result
+    for each in stored_ports(ingresses, votes):
+        result = PortResult(each.reply or NO_RESPONSE, each.history.best, is_recent=each.reply is not None)
+        results.setdefault(each.host, {}).setdefault(each.address, {})[each.port] = result
     return results
 
 
-def _older_evidence(
-    entry: AddressVote, vote: TargetVotes, address: str, ingress: Ingress | None
-) -> PortEvidence:
-    """An older witness stored only whether a port passed. Its failure counted if the service failed too."""
-    service_vote = vote.targets.get(address + INGRESS_KEY_SUFFIX, {}).get(address)
-    reply = None
-    if entry.healthy and not entry.provisional:
-        reply = Reply.OTHER
-    elif not entry.healthy and service_vote and not service_vote.healthy:
-        reply = Reply.GATEWAY_ERROR
-    return PortEvidence(cluster=min(ingress.clusters) if ingress else "", reply=reply)
+def _kind(reply: HostReply) -> Reply:
+    if reply.responds:
+        return Reply.SUCCESS if reply.is_up else Reply.OTHER
+    return Reply.GATEWAY_ERROR if reply.status else Reply.NO_RESPONSE
+
+
+def _graded(entry: AddressVote, evidence: PortEvidence) -> tuple[HostReply | None, History] | None:
+    if evidence.best_grade is None:
+        return None
+    history = History(evidence.path, Grade(evidence.best_grade), evidence.had_valid_certificate)
+    if evidence.grade is None:
+        return None, history
+    reason = entry.reason or (f"HTTP {evidence.status}" if evidence.status else "no response")
+    is_cached = evidence.reply is Reply.OTHER
+    return HostReply(Grade(evidence.grade), evidence.status, reason, is_cached), history
+
+
+def _ungraded(
+    entry: AddressVote, evidence: PortEvidence, *, has_left: bool
+) -> tuple[HostReply | None, History]:
+    """Assume the lowest best grade that fits, and keep only the failures that have moved the service."""
+    history = History(evidence.path, Grade.ERROR if evidence.has_responded else Grade.UNAVAILABLE)
+    if evidence.reply is Reply.SUCCESS:
+        return HostReply(Grade.SUCCESS), history._replace(best=Grade.SUCCESS)
+    if evidence.reply is Reply.OTHER:
+        return HostReply(Grade.OTHER), history
+    if has_left and not entry.healthy:
+        status = 503 if evidence.reply is Reply.GATEWAY_ERROR else 0
+        return HostReply(Grade.UNAVAILABLE, status, entry.reason), history
+    is_ignored = evidence.reply in (Reply.NO_RESPONSE, Reply.TIMEOUT)
+    return None, History(evidence.path) if is_ignored else history
+
+
+def _assumed_evidence(entry: AddressVote, ingress: Ingress | None) -> PortEvidence | None:
+    """A stored entry may say only whether a port passed."""
+    reply = Reply.NO_RESPONSE if not entry.healthy else None if entry.provisional else Reply.OTHER
+    return ingress and PortEvidence(cluster=min(ingress.clusters), reply=reply)

@@ -4,32 +4,23 @@
 Three hosts take their turn in each interval. When a host starts to fail or the agent falls silent, a sweep
 checks twelve at once, and the next twelve while more than half fail. When a host that is down responds, a
 sweep checks the others that are down in the same way. A host whose result is about to change is checked in
-every interval.
+every interval. While all is well, the addresses of one load balancer share their turns.
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from enum import Enum
 from heapq import nsmallest
 from typing import NamedTuple
 
 from gtm.health.ingress_hosts import CheckedHost
-from gtm.health.ingress_rule import HostState
+from gtm.health.ingress_rule import NEVER, HostState, Trend
 
 HOSTS_PER_TURN = 3
 HOSTS_PER_BATCH = 12
 MAX_OPEN_REQUESTS = 72
 """Repeated checks wait while an address has this many requests open."""
-_NEVER = float("-inf")
-_SWEEP_ORDER = {HostState.UP: 0, HostState.UNKNOWN: 1, HostState.IGNORED: 2, HostState.DOWN: 3}
-
-
-class Trend(Enum):
-    """How a reply differs from the confirmed result of its port."""
-
-    FAILING = "failing"
-    RECOVERING = "recovering"
+_SWEEP_ORDER = {HostState.UP: 0, None: 1, HostState.DOWN: 2}
 
 
 class IngressRequest(NamedTuple):
@@ -52,7 +43,7 @@ class IngressRequest(NamedTuple):
 class _Sweep:
     trend: Trend
     is_due: bool = False
-    may_restart_at: float = _NEVER
+    may_restart_at: float = NEVER
     visited: set[str] = field(default_factory=set)
     batch: int = 0
     batch_size: int = 0
@@ -74,7 +65,8 @@ class AddressSchedule:
         self._lifetime_s = lifetime_s
         self._next_turn_at = first_turn_at
         self._hosts: Mapping[str, CheckedHost] = {}
-        self._states: dict[str, HostState] = {}
+        self._addresses: Sequence[str] = (address,)
+        self._states: dict[str, HostState | None] = {}
         self._checked_at: dict[str, float] = {}
         self._changing: dict[str, None] = {}
         """In the order in which they started to change."""
@@ -84,16 +76,16 @@ class AddressSchedule:
         self._sweeps = {trend: _Sweep(trend) for trend in Trend}
         self._batch_count = 0
 
-    def set_hosts(self, hosts: Mapping[str, CheckedHost]) -> None:
-        """Switch to these hosts. New ones are next in turn."""
-        self._hosts = hosts
-        self._states = {host: self._states.get(host, HostState.IGNORED) for host in hosts}
-        self._checked_at = {host: self._checked_at.get(host, _NEVER) for host in self._spread(hosts)}
+    def set_hosts(self, hosts: Mapping[str, CheckedHost], addresses: Sequence[str]) -> None:
+        """Switch to these hosts. New ones are next in turn. `addresses` are those that share the turns."""
+        self._hosts, self._addresses = hosts, addresses
+        self._states = {host: self._states.get(host) for host in hosts}
+        self._checked_at = {host: self._checked_at.get(host, NEVER) for host in self._spread(hosts)}
         self._changing = {host: None for host in self._changing if host in hosts}
         self._wanted.intersection_update(hosts)
         self._started_at = {key: at for key, at in self._started_at.items() if key[0] in hosts}
 
-    def set_state(self, host: str, state: HostState, *, is_changing: bool) -> None:
+    def set_state(self, host: str, state: HostState | None, *, is_changing: bool) -> None:
         """Record a host's confirmed state, and whether its latest replies contradict that state."""
         self._states[host] = state
         if is_changing:
@@ -102,15 +94,15 @@ class AddressSchedule:
             self._changing.pop(host, None)
 
     def check_soon(self, host: str) -> None:
-        """Check a host out of turn, unless it is already failing here."""
-        if host in self._hosts and host not in self._changing and self._states[host] is not HostState.DOWN:
+        """Check a host out of turn, unless it is checked in every interval already."""
+        if host in self._hosts and host not in self._changing:
             self._wanted.add(host)
-            self.wake_at = _NEVER
+            self.wake_at = NEVER
 
     def start_sweep(self) -> None:
         """Check twelve hosts at once, because the agent has fallen silent."""
         self._sweeps[Trend.FAILING].restart()
-        self.wake_at = _NEVER
+        self.wake_at = NEVER
 
     def finish(self, request: IngressRequest, new_trend: Trend | None, now_s: float) -> None:
         """Close a request. `new_trend` is set if its reply is the first to contradict the port's result."""
@@ -124,9 +116,9 @@ class AddressSchedule:
                 sweep.hits.add(request.host)
                 sweep.is_due |= 2 * len(sweep.hits) > sweep.batch_size
         if new_trend is not None or self._changing:
-            self.wake_at = _NEVER
+            self.wake_at = NEVER
 
-    def due(self, now_s: float) -> list[IngressRequest]:
+    def due(self, now_s: float, *, takes_every_turn: bool) -> list[IngressRequest]:
         """Return the requests to start now. The caller must `finish` each of them."""
         requests = self._repeat_changing(now_s)
         for sweep in self._sweeps.values():
@@ -135,7 +127,9 @@ class AddressSchedule:
         requests += self._start(sorted(self._wanted), now_s)
         self._wanted.clear()
         if now_s >= self._next_turn_at:
-            requests += self._start(self._next_in_turn(), now_s)
+            turn = int(self._next_turn_at // self._interval_s) % len(self._addresses)
+            if takes_every_turn or not self._started_at or self._addresses[turn] == self._address:
+                requests += self._start(self._next_in_turn(), now_s)
             missed = (now_s - self._next_turn_at) // self._interval_s
             self._next_turn_at += (missed + 1) * self._interval_s
         repeats = (self._repeat_at(host, port) for host in self._changing for port in self._idle_ports(host))
@@ -154,10 +148,10 @@ class AddressSchedule:
         """Take the hosts that have waited longest.
 
         While hosts are down, one place goes to them, so that they return soon. Another goes to a host that
-        responds, because the address would leave if all such results grew old.
+        is up, because the address would leave if all such results grew old.
         """
 
-        def longest_waiting(count: int, matches: Callable[[HostState], bool]) -> list[str]:
+        def longest_waiting(count: int, matches: Callable[[HostState | None], bool]) -> list[str]:
             hosts = (h for h in self._checked_at if h not in self._changing and matches(self._states[h]))
             return nsmallest(count, hosts, key=self._checked_at.__getitem__)
 
@@ -165,10 +159,8 @@ class AddressSchedule:
         others = longest_waiting(HOSTS_PER_TURN, lambda state: state is not HostState.DOWN)
         if not down:
             return others
-        responding = longest_waiting(1, lambda state: state is HostState.UP) or longest_waiting(
-            1, lambda state: state is HostState.UNKNOWN
-        )
-        return list(dict.fromkeys([down[0], *responding, *others, *down]))[:HOSTS_PER_TURN]
+        up = longest_waiting(1, lambda state: state is HostState.UP)
+        return list(dict.fromkeys([down[0], *up, *others, *down]))[:HOSTS_PER_TURN]
 
     def _next_batch(self, sweep: _Sweep, now_s: float) -> list[IngressRequest]:
         """Hosts that were up come first, because a load balancer may answer the others by itself.
@@ -183,7 +175,7 @@ class AddressSchedule:
             and (self._states[host] is HostState.DOWN) == (sweep.trend is Trend.RECOVERING)
             and self._idle_ports(host)
         ]
-        recent_since = now_s - self._lifetime_s if sweep.visited else _NEVER
+        recent_since = now_s - self._lifetime_s if sweep.visited else NEVER
         groups: dict[tuple[bool, int], list[str]] = {}
         for host in candidates:
             rank = self._checked_at[host] < recent_since, _SWEEP_ORDER[self._states[host]]
@@ -223,4 +215,4 @@ class AddressSchedule:
         return [port for port in self._hosts[host].uses_tls_by_port if (host, port) not in self._open]
 
     def _repeat_at(self, host: str, port: int) -> float:
-        return self._started_at.get((host, port), _NEVER) + self._interval_s
+        return self._started_at.get((host, port), NEVER) + self._interval_s

@@ -344,7 +344,8 @@ class ServiceVotes:
         results = [
             (self.voters.site_by_witness[witness], result)
             for witness, vote in self.votes_by_witness.items()
-            if witness in self.voters.voting_witnesses and (result := destination.result_of(vote)) is not None
+            if witness in self.voters.voting_witnesses
+            and (result := self._corrected(destination.result_of(vote), vote)) is not None
         ]
         healthy = self._is_healthy(destination, [(site, result.healthy) for site, result in results])
         if healthy:
@@ -367,6 +368,26 @@ class ServiceVotes:
             fails_only_min_validity=not healthy and _fails_only_min_validity(results),
         )
 
+    def _corrected(self, result: AddressVote | None, own: TargetVotes) -> AddressVote | None:
+        """Set aside a pass that is due to seeing no better cluster, if others see one.
+
+        An agent never checks its own site, which may be the only one that works.
+        """
+        if not (result and result.healthy and (result.failing_everywhere or result.is_uncompared)):
+            return result
+        seen = {cluster for vote in _all_results(own) for cluster in vote.clusters}
+        works_elsewhere = any(
+            vote.healthy
+            and not (vote.failing_everywhere or vote.is_uncompared)
+            and not seen.issuperset(vote.clusters)
+            for witness, votes in self.votes_by_witness.items()
+            if witness in self.voters.voting_witnesses
+            for vote in _all_results(votes)
+        )
+        if not works_elsewhere:
+            return result
+        return msgspec.structs.replace(result, healthy=False) if result.failing_everywhere else None
+
     def _is_healthy(self, destination: DnsDestination, site_passed_pairs: Iterable[tuple[str, bool]]) -> bool:
         """Count the results, each of which is a witness's site and whether the check passes."""
         net_votes_by_site: dict[str, int] = {}
@@ -379,6 +400,10 @@ class ServiceVotes:
         has_recovered = passing > 0 and passing >= failing
         stays_failed = destination.id in self.failed_destination_ids and not has_recovered
         return not (fails or stays_failed)
+
+
+def _all_results(votes: TargetVotes) -> Iterator[AddressVote]:
+    return (vote for by_address in votes.targets.values() for vote in by_address.values())
 
 
 def _fails_only_min_validity(site_result_pairs: Sequence[tuple[str, AddressVote]]) -> bool:

@@ -75,6 +75,7 @@ _PER_SERVICE_KINDS = frozenset(
         "leader-check-unsupported",
         "standby-unreachable",
         "failover-held",
+        "host-failing",
         "recovery-not-ready",
         "active-is-standby",
         "two-primaries",

@@ -16,7 +16,7 @@ from gtm.health.overrides import address_drains, resolve_overrides, without_clus
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.forced_up import fails_health_checks
 from gtm.incidents.services import clusters_failing_min_validity
-from gtm.incidents.targets import unreached_addresses
+from gtm.incidents.targets import failed_ingress_votes
 from gtm.incidents.wording import abbreviate_names, describe_failover, failback_command
 from gtm.model.document import GlobalService, GlobalServiceSpec
 from gtm.model.ids import ServiceKey, Side
@@ -25,6 +25,7 @@ from gtm.model.incident import Activity, Incident, IncidentSeverity
 from gtm.model.ledger import ServiceLedger
 from gtm.model.plan import Liveness, RoutingPlan, ServicePlan
 from gtm.model.reason import Reason
+from gtm.model.vote import AddressVote, IngressCause
 from gtm.model.world import World
 from gtm.recovery.plans.readiness.standbys import idle_standbys
 from gtm.routing.eligibility import ACCESSES, DELIBERATE_ABSENCES
@@ -110,7 +111,7 @@ def rotation_incidents(
             ):
                 state = _ramp_up_state(world.clock, spec, ledger, ledger_entry_keys)
             state = state or _partial_rotation_state(world, name, spec, service, ledger, cluster)
-            state = _with_unreached_addresses(state, unreached_addresses(world, key, cluster))
+            state = _with_ingress_failures(state, failed_ingress_votes(world, key, cluster))
             if state is None or (state.incident_kind == "listener-out" and plan.clusters[cluster].sides_out):
                 continue  # `gtm.incidents.clusters` reports a listener that is out for all services.
             groups.setdefault((state.incident_kind, cluster), {})[name] = state
@@ -121,16 +122,26 @@ def rotation_incidents(
         yield _with_overload(world, services, incident) if is_healthy else incident
 
 
-def _with_unreached_addresses(
-    state: _OutOfRotationState | None, addresses: Sequence[str]
+def _with_ingress_failures(
+    state: _OutOfRotationState | None, votes_by_address: Mapping[str, Sequence[AddressVote]]
 ) -> _OutOfRotationState | None:
-    if not addresses or (state and state.incident_kind != "cluster-out"):
+    """An address that has never responded fails only because another did, so clients may still reach it."""
+    reasons = [vote.reason for votes in votes_by_address.values() for vote in votes if not vote.healthy]
+    if not reasons or (state and state.incident_kind != "cluster-out"):
         return state
-    explanation = (
-        f"{abbreviate_names(addresses)} has never responded to gtm's checks, although another address did"
-    )
+    unreached = [
+        address
+        for address, votes in votes_by_address.items()
+        if all(vote.is_unreached and vote.causes != (IngressCause.CLUSTER,) for vote in votes)
+    ]
+    failure = f"the HTTP check fails at {abbreviate_names(list(votes_by_address))}"
+    explanation = f"{state.explanation if state else failure} ({min(reasons)})"
+    if unreached:
+        explanation = (
+            f"{abbreviate_names(unreached)} has never responded to gtm's checks, although another address did"
+        )
     state = state or _OutOfRotationState("address-failing", None, "")
-    return dataclasses.replace(state, explanation=explanation, has_unreached_address=True)
+    return dataclasses.replace(state, explanation=explanation, has_unreached_address=bool(unreached))
 
 
 def _with_overload(

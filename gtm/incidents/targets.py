@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Incidents of targets on which gtm cannot act: unknown addresses, and failures that no quorum confirms."""
 
+from collections import Counter
 from collections.abc import Iterator
 
 from gtm.health.target_quorum import (
@@ -13,8 +14,10 @@ from gtm.health.target_quorum import (
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.ids import ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.persistent_map import Map
 from gtm.model.plan import HostResolutionState, RoutingPlan, ServicePlan
-from gtm.model.vote import IngressCause
+from gtm.model.report import Exposure
+from gtm.model.vote import AddressVote
 from gtm.model.world import World
 
 
@@ -31,25 +34,22 @@ def target_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
             yield from _unresolved(name, plan.services[name], votes)
         if votes.spec.without_quorum == "hold":
             yield from _held_failover(name, plan, votes)
+        yield from _failing_everywhere(world, key, votes)
 
 
-def unreached_addresses(world: World, key: ServiceKey, cluster: str) -> list[str]:
-    """Return a cluster's failed ingress addresses that have never responded to any witness.
-
-    They fail only because the hosts responded at another address, so clients may still reach them.
-    """
+def failed_ingress_votes(world: World, key: ServiceKey, cluster: str) -> dict[str, list[AddressVote]]:
+    """Return the witnesses' votes on each address of a cluster that has left by the default HTTP check."""
     ledger, profile = world.service_ledgers.get(key), world.profiles.get(cluster)
     if not (ledger and ledger.failed and profile):
-        return []
-    unreached = []
+        return {}
+    failed = {}
     for address in sorted({address for gateway in profile.gateways for address in gateway.addresses}):
         target = address + INGRESS_KEY_SUFFIX
         if DnsDestination(target_key=target, address_or_cname=address).id in ledger.failed:
             results = (votes.targets.get(target, {}) for votes in world.target_votes.get(key, {}).values())
-            votes = [vote for each in results for vote in each.values()]
-            if votes and all(vote.is_unreached and vote.causes != (IngressCause.CLUSTER,) for vote in votes):
-                unreached.append(address)
-    return unreached
+            if votes := [vote for each in results for vote in each.values()]:
+                failed[address] = votes
+    return failed
 
 
 def _unresolved(name: str, service: ServicePlan, votes: ServiceVotes) -> Iterator[Incident]:
@@ -73,6 +73,44 @@ def _unresolved(name: str, service: ServicePlan, votes: ServiceVotes) -> Iterato
         reaction="DNS keeps the last known addresses, if there are any, without health checks.",
         next_step=f"Check the host names and the witnesses' resolver: `gtm explain {name}`.",
     )
+
+
+def _failing_everywhere(world: World, key: ServiceKey, votes: ServiceVotes) -> Iterator[Incident]:
+    """Witnesses vote against no cluster for such a host, so no other incident reports it."""
+    results = [
+        vote
+        for witness, own in votes.votes_by_witness.items()
+        if witness in votes.voters.voting_witnesses
+        for by_address in own.targets.values()
+        for vote in by_address.values()
+    ]
+    failures, clusters = [], set()
+    for host, reason in sorted(dict(each for vote in results for each in vote.failing_everywhere).items()):
+        serving = [
+            cluster
+            for cluster, report in world.services.get(key, Map()).items()
+            if isinstance(report.exposure, Exposure) and host in report.exposure.hosts
+        ]
+        # An agent does not check its own site, so it may not see the one cluster that works.
+        margins = Counter[str]()
+        for vote in results:
+            fails = not vote.healthy or host in dict(vote.failing_everywhere)
+            margins.update(dict.fromkeys(vote.clusters, 1 if fails else -1))
+        if (checked := margins.keys() & serving) and all(margins[cluster] > 0 for cluster in checked):
+            failures.append(f"{host} ({reason})")
+            clusters |= checked
+    if failures:
+        yield Incident(
+            id=f"host-failing/{key}",
+            kind="host-failing",
+            severity=IncidentSeverity.CRITICAL,
+            summary=f"{key}: the HTTP check fails in every cluster for {abbreviate_names(failures)}",
+            services=(str(key),),
+            clusters=tuple(sorted(clusters)),
+            effect="Requests to the host probably fail.",
+            reaction="The host moves no traffic, because no cluster responds better.",
+            next_step="Check the host's latest release, its certificate and its shared dependencies.",
+        )
 
 
 def _held_failover(name: str, plan: RoutingPlan, votes: ServiceVotes) -> Iterator[Incident]:

@@ -231,6 +231,8 @@ class SiteReadiness(msgspec.Struct, frozen=True, kw_only=True):
     """Why the state is not `ready`, and which services would not fail over by themselves."""
     commands: tuple[str, ...]
     """The commands that move the services that do not move by themselves, in the order to run them."""
+    assumption: str = ""
+    """The condition on which the other services fail over. Empty if there is none."""
 
 
 class RecoveryStatus(msgspec.Struct, frozen=True, kw_only=True):

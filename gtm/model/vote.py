@@ -167,7 +167,7 @@ class Reply(StrEnum):
     SUCCESS = "success"
     """A 2xx without an `Age` header."""
     OTHER = "other"
-    """A response that a load balancer could give by itself, such as a redirect or a cached page."""
+    """Any other response, such as a redirect or a cached page."""
     GATEWAY_ERROR = "gateway-error"
     """502, 503 or 504."""
     NO_RESPONSE = "no-response"
@@ -194,8 +194,12 @@ class PortEvidence(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_def
     """Whether the host has responded on this port in this cluster, over this IP version."""
     was_up: bool = False
     """Whether one of those responses was a success."""
-    is_slow: bool = False
-    """Whether the last of those responses took so long that a timeout does not count."""
+    grade: int | None = None
+    """The `gtm.health.ingress_rule.Grade` of `reply`."""
+    status: int = 0
+    best_grade: int | None = None
+    """The best grade of those responses at this `path`. Stored votes may lack the grades."""
+    had_valid_certificate: bool = False
 
 
 class AddressVote(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
@@ -223,6 +227,10 @@ class AddressVote(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     """The `FailureKind` of `reason`. Stored votes may lack it."""
     streak: int = 0
     """In the votes that a process saves when it stops, the results in a row that contradict `healthy`."""
+    failing_everywhere: tuple[tuple[str, str], ...] = ()
+    """The first hosts that fail the default HTTP check in every cluster that the witness sees, and how."""
+    is_uncompared: bool = False
+    """Whether it passes only because the witness sees no other cluster with which to compare an error."""
 
     @property
     def failure(self) -> CheckFailure:

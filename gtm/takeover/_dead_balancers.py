@@ -8,30 +8,23 @@ from itertools import islice
 
 from gtm.health.ingress_evidence import stored_results
 from gtm.health.ingress_hosts import CheckedHost, Ingress, find_ingresses
-from gtm.health.ingress_rule import (
-    SLOW_RESPONSE_S,
-    HostState,
-    PortResult,
-    apply_rule,
-    host_state,
-)
+from gtm.health.ingress_rule import Grade, HostAtAddress, PortResult, failed_ports, is_up
 from gtm.health.ingress_schedule import IngressRequest
 from gtm.health.target_checks import WantedCheck, service_checks
 from gtm.model.document.health_check import HealthCheck, HealthCheckTls
 from gtm.model.syntax.ip_prefix import is_address
-from gtm.model.vote import Reply
 from gtm.model.world import World
-from gtm.monitor.checks.checker import USER_AGENT, HttpRequester, SharedCheckResources
+from gtm.monitor.checks.checker import USER_AGENT, HttpRequester, HttpResult, SharedCheckResources
 from gtm.monitor.checks.resolver import Resolver
 from gtm.monitor.checks.settings import CheckSettings
 from gtm.monitor.checks.target import CheckTarget, LocalCheckError
-from gtm.monitor.witness.ingress_requests import check_of, outcome_of
+from gtm.monitor.witness.ingress_requests import TIMEOUT_S, check_of, outcome_of
 
 _MAX_HOSTS = 24
 """The most hosts, and the most health checks, to request at one address."""
 _WEB_PORTS = (80, 443)
-
-_ResultByPort = dict[int, PortResult]
+_MIN_APPLICATIONS = 2
+_NOT_SENT = HttpResult(None)
 
 
 class _Client:
@@ -42,21 +35,21 @@ class _Client:
         self._resources = SharedCheckResources(CheckSettings(), USER_AGENT)
         self._resolver = Resolver()
 
-    async def request(self, check: HealthCheck, port: int) -> Reply:
+    async def request(self, check: HealthCheck, port: int) -> HttpResult:
         """Return the first response of the name's addresses."""
-        target = CheckTarget(check.model_copy(update={"timeout": SLOW_RESPONSE_S}), self.address, port)
+        target = CheckTarget(check.model_copy(update={"timeout": TIMEOUT_S}), self.address, port)
         addresses = [self.address] if is_address(self.address) else await self._lookup()
-        reply = Reply.NO_RESPONSE
+        result = _NOT_SENT
         for address in addresses:
             with suppress(LocalCheckError), closing(HttpRequester(self._resources, target, address)) as http:
-                reply = outcome_of(await http.request(), elapsed_s=0).reply
-            if reply is not Reply.NO_RESPONSE:
+                result = await http.request()
+            if not _is_refused(result):
                 break
-        return reply
+        return result
 
     async def _lookup(self) -> list[str]:
         with suppress(TimeoutError):
-            async with asyncio.timeout(SLOW_RESPONSE_S):
+            async with asyncio.timeout(TIMEOUT_S):
                 return await self._resolver.lookup(self.address) or []
         return []
 
@@ -77,60 +70,71 @@ async def dead_ports(world: World, cluster: str, address: str) -> set[int]:
     ingress = find_ingresses(world, {cluster} & world.clusters().keys()).get(address)
     client = _Client(address)
     requests = (_run_check(client, wanted) for wanted in islice(checks.values(), _MAX_HOSTS))
-    replies, is_down = await asyncio.gather(asyncio.gather(*requests), _is_down(client, world, ingress))
-    if is_down is False or Reply.SUCCESS in replies:
+    results, is_down = await asyncio.gather(asyncio.gather(*requests), _is_down(client, world, ingress))
+    replies = list(map(outcome_of, results))
+    if is_down is False or any(each.is_up for each in replies):
         return set()
-    if not is_down and (Reply.GATEWAY_ERROR not in replies or Reply.OTHER in replies):
+    if not is_down and (not any(each.status for each in replies) or any(each.responds for each in replies)):
         return set()
     ports = {port for host in ingress.hosts.values() for port in host.uses_tls_by_port} if ingress else set()
     return {*_WEB_PORTS, *ports, *(wanted.port for wanted in checks.values() if wanted.port)}
 
 
 async def _is_down(client: _Client, world: World, ingress: Ingress | None) -> bool | None:
-    """Return whether the ingress rule removes the address now, or None if it has no host to request."""
+    """Return whether the address is down now, or None if it has no host to request.
+
+    A takeover needs more proof than a failover. Only 502 to 504 and silence count, and one application is
+    enough only if no other responds.
+    """
     if ingress is None or not ingress.hosts:
         return None
-    ingresses = {ingress.address: ingress}
     votes = (vote for by_witness in world.target_votes.values() for vote in by_witness.values())
-    earlier = stored_results(ingresses, votes).get(ingress.address, {})
+    stored = stored_results({ingress.address: ingress}, votes)
+    earlier = {name: stored.get(name, {}).get(ingress.address, {}) for name in ingress.hosts}
 
     def is_unproven(host: CheckedHost) -> bool:
-        return host_state(host, earlier.get(host.host, {})) in (HostState.UNKNOWN, HostState.IGNORED)
+        return all(each.best is not Grade.SUCCESS for each in earlier[host.host].values())
 
     hosts = sorted(ingress.hosts.values(), key=is_unproven)[:_MAX_HOSTS]
-    results = await asyncio.gather(*(_check_host(client, host, earlier.get(host.host, {})) for host in hosts))
-    if any(result.reply is Reply.SUCCESS for ports in results for result in ports.values()):
-        return False
-    by_host = {host.host: ports for host, ports in zip(hosts, results, strict=True)}
-    departures = apply_rule(ingresses, {ingress.address: by_host}, ingress.clusters)
-    return bool(departures.addresses or departures.clusters)
+    down, responding = set(), set()
+    for each in await asyncio.gather(*(_check_host(client, host, earlier[host.host]) for host in hosts)):
+        if is_up(each):
+            return False
+        if any(not result.reply.responds for result in failed_ports(each).values()):
+            down.add(each.host.application)
+        elif any(result.reply.responds for result in each.ports.values()):
+            responding.add(each.host.application)
+    return len(down - responding) >= (_MIN_APPLICATIONS if responding else 1)
 
 
-async def _check_host(client: _Client, host: CheckedHost, earlier: Mapping[int, PortResult]) -> _ResultByPort:
+async def _check_host(client: _Client, host: CheckedHost, earlier: Mapping[int, PortResult]) -> HostAtAddress:
     """A port that gives no response counts only if it has responded to a witness."""
 
     async def check(port: int, *, uses_tls: bool) -> tuple[int, PortResult]:
-        reply = Reply.NO_RESPONSE
+        result = _NOT_SENT
         with suppress(LocalCheckError):
             request = IngressRequest(client.address, port, host.host, host.path, uses_tls)
-            reply = await client.request(check_of(request), port)
-        before = earlier.get(port, PortResult(None, has_responded=False))
-        has_responded = before.has_responded or reply is Reply.GATEWAY_ERROR
-        return port, before._replace(reply=reply, has_responded=has_responded)
+            result = await client.request(check_of(request), port)
+        return port, PortResult(outcome_of(result), earlier[port].best if port in earlier else None)
 
     ports = host.uses_tls_by_port.items()
-    return dict(await asyncio.gather(*(check(port, uses_tls=uses_tls) for port, uses_tls in ports)))
+    results = await asyncio.gather(*(check(port, uses_tls=uses_tls) for port, uses_tls in ports))
+    return HostAtAddress(client.address, host, dict(results), is_silent=True)
 
 
-async def _run_check(client: _Client, wanted: WantedCheck) -> Reply:
+def _is_refused(result: HttpResult) -> bool:
+    return result.status is None and not (result.is_timeout or result.demands_client_certificate)
+
+
+async def _run_check(client: _Client, wanted: WantedCheck) -> HttpResult:
     """Send the check's request. A takeover has no `checks.secrets_dir`, so it omits headers from files."""
     assert wanted.check is not None
     assert wanted.port is not None
     headers = tuple(header for header in wanted.check.headers if not header.value_file)
     check = wanted.check.model_copy(update={"headers": headers})
-    reply = await client.request(check, wanted.port)
-    if reply is not Reply.NO_RESPONSE or not check.uses_tls:
-        return reply
+    result = await client.request(check, wanted.port)
+    if not (_is_refused(result) and check.uses_tls):
+        return result
     # A server with an unverified certificate may still serve, but it must not get the headers.
     unverified = HealthCheckTls(
         insecure_skip_verify=True, server_name=check.tls.server_name if check.tls else None

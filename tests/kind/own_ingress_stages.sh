@@ -189,7 +189,7 @@ set_ingress_path() {
         --patch "[{\"op\": \"replace\", \"path\": \"/spec/rules/0/http/paths/0/path\", \"value\": \"$2\"}]"
 }
 
-# The standby's pods stay ready, and a 404 passes the health check. Only the drill can find this fault.
+# The standby's pods stay ready, and the health check follows the new path. Only the drill can find this fault.
 stage_own_ingress_broken_survivor() {
     local output status=0
     set_ingress_path 1 /elsewhere

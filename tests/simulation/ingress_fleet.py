@@ -19,6 +19,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.ledger import HostOwner
 from gtm.model.report import ClusterProfile
 from gtm.monitor.checks.checker import HttpResult
+from gtm.monitor.checks.runner import CheckRun
 from gtm.monitor.checks.settings import CheckSettings
 from gtm.monitor.witness.ingress_requests import TIMEOUT_S, outcome_of
 from gtm.monitor.witness.target_checker import TargetChecker
@@ -38,19 +39,25 @@ class Response(NamedTuple):
     status: int
     headers: Mapping[str, str] = MappingProxyType({})
     delay_s: float = 0.0
+    is_certificate_expired: bool = False
 
 
 REFUSED, NO_RESPONSE = "connect refused", "timeout after 10s"
+CERTIFICATE_REQUIRED = "TLS: certificate required"
 
 
 def http_result(response, timeout_s):
     """Return what the witness's HTTP client gets, and after how long."""
     if response == REFUSED:
         return HttpResult(None, failure=REFUSED), 0.0
+    if response == CERTIFICATE_REQUIRED:
+        return HttpResult(None, failure=response, demands_client_certificate=True), 0.0
     if response == NO_RESPONSE or response.delay_s >= timeout_s:
         return HttpResult(None, failure=NO_RESPONSE, is_timeout=True), timeout_s
     names = frozenset(name.lower().encode() for name in response.headers)
-    return HttpResult(response.status, names), response.delay_s
+    return HttpResult(
+        response.status, names, is_certificate_expired=response.is_certificate_expired
+    ), response.delay_s
 
 
 class IngressWitness(Checker):
@@ -103,7 +110,7 @@ class IngressWitness(Checker):
             for request in requests:
                 response = self._respond(request.address, request.port, request.host_header, request.path)
                 result, elapsed_s = http_result(response, TIMEOUT_S)
-                self._open.append((now_s + elapsed_s, request, outcome_of(result, elapsed_s)))
+                self._open.append((now_s + elapsed_s, request, outcome_of(result)))
 
     def _run_own_checks(self, now_s):
         scheduler = self._targets._scheduler
@@ -121,7 +128,7 @@ class IngressWitness(Checker):
                     and not is_expected_status(result.status, check.expect.status)
                 ):
                     failure = f"HTTP {result.status}"
-                scheduler._record_result(key, target.state_by_address[spec.host], failure, now_s, result)
+                scheduler._apply_run(target.addresses[spec.host], CheckRun(failure, response=result), now_s)
 
 
 class IngressFleet(ControlPlane):

@@ -182,7 +182,7 @@ def test_a_host_that_fails_in_every_cluster_does_not_affect_the_other_host_of_it
     ("before", "after", "moves"),
     [
         ({80: "connect refused"}, {443: "connect refused"}, True),
-        ({}, {443: "HTTP 503"}, True),
+        ({80: "HTTP 301"}, {443: "HTTP 503"}, True),
         ({443: "connect refused"}, {80: "HTTP 503"}, True),
         ({}, {443: "connect refused"}, False),
     ],

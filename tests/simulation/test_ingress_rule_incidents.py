@@ -121,14 +121,6 @@ def test_the_incident_of_an_address_that_used_to_respond_blames_no_firewall():
     assert "firewall" not in incident(fleet, "cluster-out").next_step
 
 
-@pytest.mark.parametrize(("delay_s", "moves"), [(4, True), (6, False)])
-def test_a_timeout_counts_only_after_a_quick_response(delay_s, moves):
-    fleet = IngressFleet(TWENTY[:1], errors={"eu": Response(200, delay_s=delay_s)})
-    fleet.errors["eu"] = Response(200, delay_s=12)
-    fleet.run(60)
-    assert fleet.served_by("us") == TWENTY[:1] * moves
-
-
 def test_two_failures_in_a_row_move_nothing():
     fleet = IngressFleet(TWENTY[:5])
     for _ in range(4):
@@ -164,7 +156,7 @@ def test_a_page_that_is_cached_only_sometimes_stops_causing_writes():
 
 @pytest.mark.parametrize(("heard", "leaves"), [((), True), (("eu",), False)])
 def test_without_etcd_only_an_agent_that_is_not_heard_counts_as_silent(heard, leaves):
-    fleet = IngressFleet(TWENTY[:3], errors={("eu", LOGIN_HOST): REDIRECT})
+    fleet = IngressFleet(TWENTY[:3], errors={("eu", LOGIN_HOST): Response(200)})
     witness = fleet.processes["dns-us"]
     witness._targets.set_heard_agents(heard)
     fleet.errors["eu"] = "HTTP 503"

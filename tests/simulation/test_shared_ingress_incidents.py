@@ -114,15 +114,21 @@ def test_an_address_that_two_clusters_report_is_checked_for_both():
 
 
 def test_whatif_and_doctor_report_a_host_that_cannot_be_requested():
-    fleet = IngressFleet(["shop/a"], shared=False)
+    fleet = IngressFleet([])
     fleet.export("shop/keda")
     for cluster in EVERYWHERE:
         exposure = fleet.store.world.services[ServiceKey("shop", "keda")][cluster].exposure
         change_report(fleet, cluster, "shop/keda", exposure=replace(exposure, ready_http_hosts=()))
     fleet.run(20)
     whatif, doctor = fleet.warnings()
-    assert whatif == doctor
+    assert doctor.startswith("no automatic failover if eu goes down")
     assert whatif.startswith("shop/keda: the ingress of eu has only a TCP check, because gtm can request no")
+    fleet.export("shop/a")  # Its checks reveal the loss of the whole cluster.
+    fleet.run(10)
+    assert fleet.warnings() == []
+    fleet.kill("eu")
+    fleet.run(25)
+    assert fleet.served_by("eu") == []
 
 
 def test_a_wildcard_alone_on_its_load_balancer_fails_over():

@@ -63,7 +63,8 @@ class Ingress:
 
         async def has_vote():
             for entry in (await self.store.list(keys.target_votes("eu", service))).entries:
-                votes = (results[self.address] for results in decode(entry.key, entry.value).targets.values())
+                targets = decode(entry.key, entry.value).targets.values()
+                votes = (results[self.address] for results in targets if self.address in results)
                 found.extend(vote for vote in votes if vote.healthy == healthy)
             return found
 

@@ -15,16 +15,26 @@ EU, OTHERS = "10.0.0.1", ["10.1.0.1", "10.2.0.1"]
 STORED_VOTES = json.loads((FIXTURES / "0.7.0" / "ingress_outages.json").read_text())
 
 
-async def healthy_for_old_planner(fleet):
+def stored_records(fleet, *, with_votes=True):
     world = fleet.store.world
     records = {keys.document(key): each for key, each in world.documents.items()}
     records |= {keys.profile(name): each for name, each in world.profiles.items()}
     records |= {keys.heartbeat(name): each for name, each in world.heartbeats.items()}
     for key, reports in world.services.items():
         records |= {keys.service_report(name, key): each for name, each in reports.items()}
-        records |= {keys.target_votes(name, key): each for name, each in world.target_votes[key].items()}
-    encoded = {key: codec.encode(each).decode() for key, each in records.items()}
-    return (await old_release().python(SCRIPTS / "ingress_quorum.py", stdin=json.dumps(encoded))).json()
+        if with_votes:
+            records |= {keys.target_votes(name, key): each for name, each in world.target_votes[key].items()}
+    return {key: codec.encode(each).decode() for key, each in records.items()}
+
+
+async def healthy_for_old_planner(fleet):
+    stdin = json.dumps(stored_records(fleet))
+    return (await old_release().python(SCRIPTS / "ingress_quorum.py", stdin=stdin)).json()
+
+
+async def votes_of_old_witness(records, *phases):
+    stdin = json.dumps({"records": records, "phases": phases})
+    return (await old_release("0.8.0").python(SCRIPTS / "ingress_witness.py", stdin=stdin)).json()
 
 
 def passes(votes):
@@ -48,6 +58,40 @@ async def test_an_old_planner_counts_new_votes():
     fleet.kill("eu")
     fleet.run(25)
     assert await healthy_for_old_planner(fleet) == dict.fromkeys(SERVICES, OTHERS)
+
+
+@pytest.mark.parametrize(
+    "phases",
+    [
+        [{80: (301, 0), 443: (401, 0)}],
+        [{}, {80: (404, 0), 443: (404, 0)}],
+        [{80: (404, 0), 443: (404, 0)}, {80: (0, 0), 443: (404, 0)}],
+        [{80: (0, 0), 443: (200, 6)}, {80: (0, 0), 443: (200, 12)}],
+    ],
+    ids=["login", "404 after 200", "port 80 closed", "slow"],
+)
+async def test_an_upgrade_changes_no_answer_for_a_host_that_passed(phases):
+    fleet = IngressFleet(SERVICES, port=80)
+    at_eu = [{f"{EU}:{port}": response for port, response in phase.items()} for phase in phases]
+    old_votes = await votes_of_old_witness(stored_records(fleet, with_votes=False), *at_eu)
+    assert passes(old_votes) == {True}
+    upgrade_all_witnesses(fleet, old_votes)
+    for port, (status, delay_s) in phases[-1].items():
+        fleet.errors["eu", port] = Response(status, delay_s=delay_s) if status else REFUSED
+    assert all(fleet.run(1) or fleet.served_by("eu") == SERVICES for _ in range(45))
+
+
+@pytest.mark.parametrize("failed_before", [False, True])
+async def test_an_old_witness_continues_from_new_votes_and_a_new_one_from_its_votes(failed_before):
+    fleet = IngressFleet(SERVICES)
+    if failed_before:
+        fleet.errors["eu"] = REFUSED
+        fleet.run(20)
+    old_votes = await votes_of_old_witness(stored_records(fleet), {f"{EU}:443": (0, 0)})
+    assert passes(old_votes) == {False}
+    fleet.errors["eu"] = REFUSED
+    upgrade_all_witnesses(fleet, old_votes)
+    assert all(fleet.run(1) or not fleet.served_by("eu") for _ in range(30))
 
 
 def test_an_upgrade_during_an_outage_forgets_no_failure():

@@ -89,6 +89,9 @@ class Doctor:
                 ],
                 "accepted": [accepted[name] for name in risks if name in accepted],
                 "suggestions": find_suggestions(fleet.world),
+                "assumptions": {
+                    name: each.assumption for name, each in fleet.verdicts.items() if each.assumption
+                },
                 "bound_services": bound_services(fleet.world, self._manager.plan),
                 "root_outlook": _root_outlook(fleet),
                 **({"nodes": nodes} if nodes else {}),

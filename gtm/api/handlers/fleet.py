@@ -55,8 +55,14 @@ from gtm.routing.compute import replan
 from gtm.routing.explanation.distances import Distances, explained_plan
 from gtm.routing.simulation import scenarios
 from gtm.routing.simulation.etcd_members import EtcdMembers
-from gtm.routing.simulation.impact import Loss, forecast_baseline, forecast_from_baseline, load_by_cluster
-from gtm.routing.simulation.losses import after_loss
+from gtm.routing.simulation.impact import (
+    Loss,
+    Outlook,
+    forecast_baseline,
+    forecast_from_baseline,
+    load_by_cluster,
+)
+from gtm.routing.simulation.losses import AfterLoss, after_loss
 from gtm.store.etcd.space import Database
 
 MAX_WHATIF_S = 3600.0
@@ -395,10 +401,15 @@ def _forecast(
     outlook = forecast_from_baseline(forecast_baseline(world, planned.plan), loss.world, loss.plan)
     outlook = with_recoveries(outlook, fleet_readiness(after, observer).values(), body.without)
     outlook = with_bound_services(outlook, planned.plan, body.without, body.drain)
-    result: fleet.ApiJsonObject = fleet.to_json_value(
-        msgspec.structs.replace(outlook, undetected=loss.undetected_loss_warnings or msgspec.UNSET)
-    )
+    result: fleet.ApiJsonObject = fleet.to_json_value(_with_detection(outlook, loss))
     return result
+
+
+def _with_detection(outlook: Outlook, loss: AfterLoss) -> Outlook:
+    undetected = loss.undetected_loss_warnings or msgspec.UNSET
+    return msgspec.structs.replace(
+        outlook, undetected=undetected, assumption=loss.assumption or msgspec.UNSET
+    )
 
 
 async def _stream_loss_forecasts(
@@ -431,7 +442,7 @@ async def _stream_loss_forecasts(
         outlook = forecast_from_baseline(baseline, after.world, after.plan)
         outlook = with_recoveries(outlook, readiness.values(), lost_clusters)
         outlook = with_bound_services(outlook, planned.plan, lost_clusters)
-        outlook = msgspec.structs.replace(outlook, undetected=after.undetected_loss_warnings or msgspec.UNSET)
+        outlook = _with_detection(outlook, after)
         loss = Loss(**{name: getattr(outlook, name) for name in Loss.__struct_fields__})
         return msgspec.json.encode("+".join(lost_clusters)) + b":" + msgspec.json.encode(loss)
 

@@ -403,6 +403,8 @@ class Examination(Struct):
     """The findings that operators have accepted. They are not in `risks`."""
     bound_services: list[BoundService] = []
     """The services that are declared to be lost with one cluster. That loss is not in `risks`."""
+    assumptions: dict[str, str] = {}
+    """By cluster, the condition on which its loss would be detected."""
     root_outlook: RootOutlook | None = None
     """How long an etcd outage the current roots would survive; null without two clusters with gateways."""
     nodes: list[NodeStatus] = []

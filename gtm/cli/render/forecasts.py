@@ -110,6 +110,15 @@ def show_whole_forecast(forecast: Row, console: Console, lost_clusters: Sequence
     show_shares(forecast, console)
     show_addresses(forecast, console)
     show_problems(problems_of(forecast, forecast["impact"]), console)
+    show_assumption(" and ".join(lost_clusters), forecast, console)
+
+
+def show_assumption(lost_clusters: str, forecast: Row, console: Console) -> None:
+    """Print the condition on which services leave the load balancers of lost clusters."""
+    if assumption := forecast.get("assumption"):
+        has_gaps = any(forecast.get(kind) for kind in ("undetected", "outcomes", "bound", "recoveries"))
+        subject = "the other services" if has_gaps else "DNS"
+        console.print(f"Would {subject} leave {lost_clusters}? yes, {assumption}")
 
 
 def show_drain_advice(override_response: Row, console: Console) -> None:

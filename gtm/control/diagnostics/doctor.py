@@ -39,7 +39,6 @@ from gtm.routing.compute import ReplanResult, replan
 from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.routing.simulation.loss_verdict import (
     ETCD_CAUSES,
-    INGRESS_CAUSES,
     Cause,
     Diagnosis,
     Gap,
@@ -55,7 +54,7 @@ from gtm.store.protocol import Member
 
 MAX_CLOCK_SKEW_S = 5.0
 _MANY_WORKERS = 2 * SUGGESTED_WORKERS
-_BALANCER_CAUSES = INGRESS_CAUSES | {Cause.UNREACHED_LOAD_BALANCER, Cause.WEAK_HEALTH_CHECK}
+_BALANCER_CAUSES = {Cause.TCP_ONLY, Cause.UNREACHED_LOAD_BALANCER, Cause.WEAK_HEALTH_CHECK}
 
 
 class Risk(msgspec.Struct, frozen=True, kw_only=True):
@@ -256,7 +255,7 @@ def _gap_problems(gaps: Sequence[Gap]) -> Iterator[ProblemAndFix]:
     for group in sorted(group_gaps(gaps), key=lambda group: group[0].reason):
         first, names = group[0], join_names([gap.service for gap in group])
         problem = f"the loss of {first.cluster} would not be detected for {names}: {first.reason}"
-        if first.cause in INGRESS_CAUSES:
+        if first.cause is Cause.TCP_ONLY:
             problem = describe_gaps(group)[0]
         elif first.cause in ETCD_CAUSES:
             problem = f"if {first.cluster} goes down, DNS may keep returning it for {names}: {first.reason}"

@@ -13,19 +13,24 @@ from gtm.health.hysteresis import RiseFallThresholds
 from gtm.health.ingress_evidence import stored_ports
 from gtm.health.ingress_hosts import CheckedHost, Ingress
 from gtm.health.ingress_rule import (
-    RESPONSES,
     RESULT_LIFETIME_S,
     Departures,
+    Grade,
+    HostAtAddress,
+    HostReply,
     HostState,
+    PortResult,
+    Trend,
     apply_rule,
-    host_state,
+    failed_ports,
+    is_up,
 )
-from gtm.health.ingress_schedule import AddressSchedule, IngressRequest, Trend
+from gtm.health.ingress_schedule import AddressSchedule, IngressRequest
 from gtm.health.target_quorum import INGRESS_KEY_SUFFIX
 from gtm.model.check_failure import FailureKind
 from gtm.model.ids import ServiceKey
-from gtm.model.vote import AddressVote, IngressCause, Reply, TargetVotes
-from gtm.monitor.witness.ingress_results import IngressResults, Outcome
+from gtm.model.vote import AddressVote, IngressCause, TargetVotes
+from gtm.monitor.witness.ingress_results import IngressResults
 from gtm.monitor.witness.settings import WitnessTiming
 
 MAX_STORED_HOSTS = 1000
@@ -34,6 +39,7 @@ _PROBE_INTERVALS_PER_TURN = 2.5
 """The requests reach applications, so they are less frequent than the TCP checks."""
 _MIN_TURNS_PER_LIFETIME = 6
 _RISE = 2
+_MAX_NAMED_HOSTS = 3
 _NEW_ADDRESSES_PER_S = 200
 
 _ServiceAndAddress = tuple[ServiceKey, str]
@@ -57,7 +63,8 @@ class IngressMonitor:
         self._services_by_host: dict[tuple[str, str], list[ServiceKey]] = {}
         """By address and host."""
         self._silent_clusters: frozenset[str] = frozenset()
-        self._down_hosts: set[tuple[str, str]] = set()
+        self._failing_hosts: dict[str, set[str]] = {}
+        """By address, the hosts whose confirmed or latest reply can make them down."""
         self.departures = Departures()
         self._failures: dict[_ServiceAndAddress, AddressVote] = {}
         self._passes_until: dict[_ServiceAndAddress, float] = {}
@@ -106,6 +113,9 @@ class IngressMonitor:
             for address, ingress in self.ingresses.items():
                 if ingress.clusters & fell_silent:
                     self._schedules[address].start_sweep()
+                if ingress.clusters & (self._silent_clusters ^ before):
+                    for host in ingress.hosts.values():
+                        self._refresh(host, address, now_s)
 
     @property
     def wake_at(self) -> float:
@@ -114,17 +124,26 @@ class IngressMonitor:
 
     def due(self, now_s: float) -> list[IngressRequest]:
         """Return the requests to start now."""
-        schedules = (each for each in self._schedules.values() if each.wake_at <= now_s)
-        return [request for schedule in schedules for request in schedule.due(now_s)]
+        troubled = set(self._silent_clusters)
+        for address, hosts in self._failing_hosts.items():
+            troubled.update(self.ingresses[address].clusters if hosts else ())
+        return [
+            request
+            for address, schedule in self._schedules.items()
+            if schedule.wake_at <= now_s
+            for request in schedule.due(
+                now_s, takes_every_turn=bool(troubled & self.ingresses[address].clusters)
+            )
+        ]
 
-    def record(self, request: IngressRequest, outcome: Outcome | None, now_s: float) -> bool:
+    def record(self, request: IngressRequest, outcome: HostReply | None, now_s: float) -> bool:
         """Take the outcome of a request, or None after a local error. Return whether there is work now."""
         address = request.address
         if address not in self.ingresses:
             return False
         host, trend = self.ingresses[address].hosts.get(request.host), None
         if outcome and host and host.path == request.path and request.port in host.uses_tls_by_port:
-            trend = self._record(host, request, outcome, now_s)
+            trend = self._record(host, request, outcome._replace(at_s=now_s), now_s)
         self._schedules[address].finish(request, trend, now_s)
         return trend is not None or min(self._evaluate_at, self._schedules[address].wake_at) <= now_s
 
@@ -132,12 +151,9 @@ class IngressMonitor:
         """Apply the rule if its result may have changed. Return whether a vote on an address has."""
         if now_s < self._evaluate_at:
             return False
-        if self._down_hosts or self.departures != Departures():
-            results = {
-                address: {host: self._results.ports(host, address, now_s) for host in ingress.hosts}
-                for address, ingress in self.ingresses.items()
-            }
-            self.departures = apply_rule(self.ingresses, results, self._silent_clusters, self.departures)
+        has_failing_hosts = any(self._failing_hosts.values())
+        if has_failing_hosts or self.departures != Departures():
+            self._apply_rule(now_s)
         before, self._failures = self._failures, self._failing_votes()
         changed = {key for key in (*before, *self._failures) if before.get(key) != self._failures.get(key)}
         self._passes_until |= dict.fromkeys(
@@ -148,76 +164,105 @@ class IngressMonitor:
             self.changed_services.add(key[0])
         self.changed_services.update(service for service, _ in changed)
         # Results grow old without any event.
-        is_idle = not (self._down_hosts or self._failures or self._passes_until)
+        is_idle = not (has_failing_hosts or self._failures or self._passes_until)
         self._evaluate_at = float("inf") if is_idle else now_s + self.interval_s
         has_new_pass, self._has_new_pass = self._has_new_pass, False
         return has_new_pass or bool(changed)
 
     def vote(self, service: ServiceKey) -> TargetVotes:
         """An address gets a passing vote only after a response, because the witness may have no route."""
-        targets, entries = {}, []
+        targets, entries, down = {}, [], self.departures.hosts
         for address in self._addresses_by_service.get(service, ()):
             ingress, key = self.ingresses[address], (service, address)
             is_checked = address in self._responding_addresses and service in ingress.services
             if key in self._failures or is_checked or key in self._passes_until:
                 result = self._failures.get(key) or AddressVote(True)
                 clusters = tuple(sorted(ingress.clusters))
-                targets[address + INGRESS_KEY_SUFFIX] = {address: structs.replace(result, clusters=clusters)}
+                own = ingress.hosts_by_service[service]
+                result = structs.replace(
+                    result,
+                    clusters=clusters,
+                    failing_everywhere=self._failing_everywhere(address, own),
+                    is_uncompared=result.healthy and not self.departures.uncompared.isdisjoint(own),
+                )
+                targets[address + INGRESS_KEY_SUFFIX] = {address: result}
             entries += [
-                (((address, host) not in self._down_hosts, index), f"{host} {address}", ports)
+                (((address, host) not in down, index), f"{host} {address}", ports)
                 for index, host in enumerate(ingress.hosts_by_service[service])
-                if (ports := self._results.stored(host, address))
+                if (ports := self._results.stored(host, address, is_down=(address, host) in down))
             ]
         if len(entries) > MAX_STORED_HOSTS:
             entries = sorted(entries, key=lambda entry: entry[0])[:MAX_STORED_HOSTS]
         hosts = {name: ports for _, name, ports in entries}
         return TargetVotes(targets=targets, hosts=hosts) if hosts else TargetVotes(targets=targets)
 
+    def _apply_rule(self, now_s: float) -> None:
+        results: dict[str, dict[str, dict[int, PortResult]]] = {}
+        for address, ingress in self.ingresses.items():
+            for name, host in ingress.hosts.items():
+                results.setdefault(name, {})[address] = self._results.ports(host, address, now_s)
+        before = self.departures
+        after = self.departures = apply_rule(self.ingresses, results, self._silent_clusters, before)
+        changed = {name for _, name in before.hosts ^ after.hosts} | (before.uncompared ^ after.uncompared)
+        for name in changed | (before.failing_everywhere ^ after.failing_everywhere):
+            for address in self._results.addresses_of(name):
+                self.changed_services.update(self._services_by_host.get((address, name), ()))
+
     def _record(
-        self, host: CheckedHost, request: IngressRequest, outcome: Outcome, now_s: float
+        self, host: CheckedHost, request: IngressRequest, reply: HostReply, now_s: float
     ) -> Trend | None:
-        address, results = request.address, self._results
+        """Return the trend if it calls for a sweep."""
+        address, results, ingress = request.address, self._results, self.ingresses[request.address]
         services = self._services_by_host.get((address, host.host), ())
-        stored = results.stored(host.host, address)
-        state = host_state(host, results.ports(host.host, address, now_s))
-        trend = results.record(host, address, request.port, outcome, now_s)
-        if results.stored(host.host, address) != stored:
+        stored, was_failing = results.stored(host.host, address), host.host in self._failing_hosts[address]
+        was_changing = bool(results.pending(host, address))
+        trend = results.record(host, address, request.port, reply)
+        self._refresh(host, address, now_s)
+        has_changed = results.stored(host.host, address) != stored
+        if has_changed:
             self.changed_services.update(services)
-        ingress, responds = self.ingresses[address], outcome.reply in RESPONSES
-        self._is_reached[address] = (
-            self._is_reached.get(address) or responds or outcome.reply is Reply.GATEWAY_ERROR
-        )
+        self._is_reached[address] = self._is_reached.get(address) or reply.responds or bool(reply.status)
         has_left = address in self.departures.addresses or ingress.clusters & self.departures.clusters
-        if self._refresh(host, address, now_s) is not state or (responds and has_left):
+        has_settled = was_changing and not results.pending(host, address)
+        if has_changed or has_settled or (reply.responds and has_left):
             self._evaluate_at = now_s
-        if responds and address not in self._responding_addresses:
+        if reply.responds and address not in self._responding_addresses:
             self._responding_addresses.add(address)
             self.changed_services.update(ingress.services)
             self._has_new_pass, self._evaluate_at = True, now_s
-        if trend is Trend.FAILING and any(len(ingress.hosts_by_service[each]) > 1 for each in services):
-            # The service must stay if this host fails everywhere, so those results cannot wait.
+        # The sweep of a dead address spares the others, unless their results can keep a service in place.
+        is_shared = any(len(ingress.hosts_by_service[each]) > 1 for each in services)
+        if trend and (is_shared or reply.responds or not request.batch):
             for other in self._schedules.keys() & results.addresses_of(host.host):
                 if other != address:
                     self._schedules[other].check_soon(host.host)
-        return trend
+        is_failing = host.host in self._failing_hosts[address] or reply.grade is Grade.UNAVAILABLE
+        return trend if was_failing or is_failing else None
 
-    def _refresh(self, host: CheckedHost, address: str, now_s: float) -> HostState:
-        state = host_state(host, self._results.ports(host.host, address, now_s))
-        is_changing = self._results.is_changing(host, address)
-        self._schedules[address].set_state(host.host, state, is_changing=is_changing)
-        if state is HostState.DOWN:
-            self._down_hosts.add((address, host.host))
+    def _refresh(self, host: CheckedHost, address: str, now_s: float) -> None:
+        is_silent = not self.ingresses[address].clusters.isdisjoint(self._silent_clusters)
+        here = HostAtAddress(address, host, self._results.ports(host, address, now_s), is_silent)
+        state = HostState.UP if is_up(here) else HostState.DOWN if failed_ports(here) else None
+        pending = self._results.pending(host, address)
+        self._schedules[address].set_state(host.host, state, is_changing=bool(pending))
+        if state is HostState.DOWN or any(each.is_bad(is_silent=is_silent) for each in pending):
+            self._failing_hosts[address].add(host.host)
         else:
-            self._down_hosts.discard((address, host.host))
-        return state
+            self._failing_hosts[address].discard(host.host)
 
     def _index(self, now_s: float) -> None:
         self._schedules = {address: self._schedules[address] for address in self.ingresses}
         self._responding_addresses.intersection_update(self.ingresses)
         self._is_reached = {key: value for key, value in self._is_reached.items() if key in self.ingresses}
-        self._addresses_by_service, self._services_by_host, self._down_hosts = {}, {}, set()
+        self._addresses_by_service, self._services_by_host = {}, {}
+        self._failing_hosts = {address: set() for address in self.ingresses}
+        load_balancers: dict[object, list[str]] = {}
         for address, ingress in self.ingresses.items():
-            self._schedules[address].set_hosts(ingress.hosts)
+            addresses = load_balancers.setdefault(
+                (ingress.clusters, frozenset(ingress.hosts), ":" in address), []
+            )
+            addresses.append(address)
+            self._schedules[address].set_hosts(ingress.hosts, addresses)
             for checked in ingress.hosts.values():
                 self._refresh(checked, address, now_s)
             for service, hosts in ingress.hosts_by_service.items():
@@ -252,7 +297,14 @@ class IngressMonitor:
             departures = replace(departures, addresses=departures.addresses | {address})
         if IngressCause.CLUSTER in causes:
             departures = replace(departures, clusters=departures.clusters | ingress.clusters)
-        self.departures = departures
+        down = {
+            (address, host)
+            for service in failures.keys() & own_votes.keys()
+            for host in ingress.hosts_by_service.get(service, ())
+            for entry in (own_votes[service].hosts or {}).get(f"{host} {address}", {}).values()
+            if not entry.healthy
+        }
+        self.departures = replace(departures, hosts=departures.hosts | down)
         self._failures |= {(service, address): vote for service, vote in failures.items()}
         if any(vote.is_unreached for vote in failures.values()):
             self._is_reached[address] = False
@@ -289,19 +341,24 @@ class IngressMonitor:
                 address, [host for host in own if (address, host) in self.departures.hosts][:1]
             )
         summary = (
-            "no checked host responds at this address"
+            "no checked host is up at this address"
             if cause is IngressCause.ADDRESS
             else "the agent is silent, and more applications are down than up"
         )
-        return f"{summary}: {self._describe(address, down[:3])}" if down else summary
+        return f"{summary}: {self._describe(address, down[:_MAX_NAMED_HOSTS])}" if down else summary
 
     def _describe(self, address: str, hosts: Iterable[str]) -> str:
-        def failure(host: str) -> str:
-            failed = [vote for vote in self._results.stored(host, address).values() if not vote.healthy]
-            errors = [vote for vote in failed if vote.evidence and vote.evidence.reply is Reply.GATEWAY_ERROR]
-            return next((vote.reason for vote in (*errors, *reversed(failed))), "down")
+        return "; ".join(f"{host}: {self._failure(address, host) or 'down'}" for host in hosts)
 
-        return "; ".join(f"{host}: {failure(host)}" for host in hosts)
+    def _failure(self, address: str, host: str) -> str:
+        """A status says more than a closed port, and port 443 more than port 80."""
+        failed = [vote for vote in self._results.stored(host, address, is_down=True).values() if vote.reason]
+        errors = [vote for vote in failed if vote.evidence and vote.evidence.status >= 400]
+        return next((vote.reason for vote in (*reversed(errors), *reversed(failed))), "")
+
+    def _failing_everywhere(self, address: str, hosts: Iterable[str]) -> tuple[tuple[str, str], ...]:
+        failing = sorted(self.departures.failing_everywhere.intersection(hosts))[:_MAX_NAMED_HOSTS]
+        return tuple((host, reason) for host in failing if (reason := self._failure(address, host)))
 
 
 def _votes_by_address(

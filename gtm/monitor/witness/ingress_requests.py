@@ -8,16 +8,14 @@ from typing import Any
 import structlog
 from pydantic import ValidationError
 
-from gtm.health.ingress_rule import RESPONSES, classify_response
+from gtm.health.ingress_rule import Grade, HostReply, grade_response
 from gtm.health.ingress_schedule import HOSTS_PER_TURN, IngressRequest
 from gtm.model.document.health_check import HealthCheck, HealthCheckTls
-from gtm.model.vote import Reply
 from gtm.monitor.checks.checker import HttpRequester, HttpResult
 from gtm.monitor.checks.runner import SingleRequest
 from gtm.monitor.checks.scheduler import CheckOutcomeLabel, CheckScheduler
 from gtm.monitor.checks.target import CheckTarget, LocalCheckError
 from gtm.monitor.witness.ingress_monitor import IngressMonitor
-from gtm.monitor.witness.ingress_results import Outcome
 
 _log = structlog.get_logger()
 
@@ -27,11 +25,13 @@ _PASSES_PER_INTERVAL = 100
 """Requests start in batches, because a process that wakes for each one runs with cold CPU caches."""
 
 
-def outcome_of(result: HttpResult, elapsed_s: float) -> Outcome:
+def outcome_of(result: HttpResult) -> HostReply:
     if result.status is None:
-        return Outcome(Reply.TIMEOUT if result.is_timeout else Reply.NO_RESPONSE, elapsed_s, result.failure)
-    reply = classify_response(result.status, has_age_header=b"age" in result.header_names)
-    return Outcome(reply, elapsed_s, f"HTTP {result.status}")
+        grade = Grade.OTHER if result.demands_client_certificate else Grade.UNAVAILABLE
+        reply = HostReply(grade, reason=result.failure)
+    else:
+        reply = grade_response(result.status, has_age_header=b"age" in result.header_names)
+    return reply._replace(is_certificate_expired=result.is_certificate_expired)
 
 
 def check_of(request: IngressRequest) -> HealthCheck:
@@ -105,8 +105,7 @@ class IngressRequests:
         if self._monitor.record(request, outcome, self._monotonic_s()):
             self._poll_at(self._polled_at)
 
-    async def _send(self, request: IngressRequest) -> Outcome | None:
-        started_at = self._monotonic_s()
+    async def _send(self, request: IngressRequest) -> HostReply | None:
         try:
             result = await self._requester(request._replace(batch=0)).request()
         except LocalCheckError as error:
@@ -115,8 +114,8 @@ class IngressRequests:
                 self._logged_errors.add(str(error))
                 _log.warning("health_check_not_run", error=str(error), target=request.address)
             return None
-        outcome = outcome_of(result, self._monotonic_s() - started_at)
-        self._on_outcome("passed" if outcome.reply in RESPONSES else "failed")
+        outcome = outcome_of(result)
+        self._on_outcome("passed" if outcome.responds else "failed")
         return outcome
 
     def _requester(self, request: IngressRequest) -> HttpRequester:

@@ -1,26 +1,23 @@
 # SPDX-License-Identifier: Apache-2.0
 """Predicts each witness's votes on the ingresses of dead clusters, by running the ingress rule.
 
-It assumes the worst load balancer. That one goes on giving every response that it could give by itself, and
-lets the other requests time out, which does not count for a slow host.
+It assumes that their load balancers stop responding or give errors. One that rejects the checks by itself
+keeps doing so.
 """
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection
 
 from gtm.health.ingress_evidence import stored_results
-from gtm.health.ingress_hosts import Ingress, find_ingresses
-from gtm.health.ingress_rule import PortResult, apply_rule
+from gtm.health.ingress_hosts import find_ingresses
+from gtm.health.ingress_rule import NO_RESPONSE, PortResult, apply_rule
 from gtm.health.target_quorum import INGRESS_KEY_SUFFIX
 from gtm.model.ids import ClusterName, ServiceKey
-from gtm.model.vote import AddressVote, IngressCause, Reply, TargetKey, TargetVotes
+from gtm.model.vote import AddressVote, TargetKey, TargetVotes
 from gtm.model.world import World
 
 LOST = AddressVote(healthy=False, reason="the site is lost")
-MAX_HOSTS_ONE_BY_ONE = 24
-"""With more hosts at an address, a witness can take over a minute to find each of them down."""
 
 ResultsByTarget = dict[TargetKey, dict[str, AddressVote]]
-_ResultsByHost = Mapping[str, Mapping[int, PortResult]]
 
 
 def ingress_votes_after_loss(
@@ -40,25 +37,15 @@ def ingress_votes_after_loss(
     votes: dict[ServiceKey, dict[str, ResultsByTarget]] = {}
     for witness, own_votes in stored.items():
         results = stored_results(ingresses, own_votes)
-        if not (reached := dead & results.keys()):
-            continue
-        after = {address: _after_death(ingresses[address], results[address]) for address in reached}
-        departures = apply_rule(ingresses, {**results, **after}, lost_clusters)
-        for (service, address), causes in departures.causes.items():
-            is_late = causes == (IngressCause.HOST,) and len(ingresses[address].hosts) > MAX_HOSTS_ONE_BY_ONE
-            if address in dead and not is_late:
+        for by_address in results.values():
+            for address in dead.intersection(by_address):
+                ports = by_address[address].items()
+                by_address[address] = {
+                    port: PortResult(each.reply if each.reply.is_rejection else NO_RESPONSE, each.best)
+                    for port, each in ports
+                }
+        for service, address in apply_rule(ingresses, results, lost_clusters).causes:
+            if address in dead:
                 own = votes.setdefault(service, {}).setdefault(witness, {})
                 own[address + INGRESS_KEY_SUFFIX] = {address: LOST}
     return votes
-
-
-def _after_death(ingress: Ingress, results: _ResultsByHost) -> _ResultsByHost:
-    """The load balancer may answer a host that has no result yet."""
-    after = {}
-    for name, host in ingress.hosts.items():
-        known = {port: each for port, each in results.get(name, {}).items() if each.reply is not None}
-        after[name] = {
-            port: each._replace(reply=Reply.TIMEOUT) if each.reply is Reply.SUCCESS else each
-            for port, each in known.items()
-        } or dict.fromkeys(host.uses_tls_by_port, PortResult(Reply.OTHER))
-    return after

@@ -4,6 +4,7 @@
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 
+from gtm.health.ingress_evidence import stored_ports
 from gtm.health.quorum import WitnessRoster, counted_witnesses, electorate, tally
 from gtm.health.target_checks import undetected_loss_reason
 from gtm.health.target_quorum import INGRESS_KEY_SUFFIX, QUORUM_SITES
@@ -194,16 +195,21 @@ class Diagnoser:
             )
         exposure = self._world.services[key][cluster].exposure
         keys = {address + INGRESS_KEY_SUFFIX for gateway in gateways for address in gateway.addresses}
+        votes = [self._survivors.votes_of(name, key) for name in blind]
         if self._world.clusters()[cluster].spec.ingress_check == "TCP":
             cause = "its ingressCheck is TCP"
         elif not (isinstance(exposure, Exposure) and (exposure.ready_http_hosts or exposure.path_only_hosts)):
             cause = "gtm can request no host there, as with an ExternalName backend"
-        elif all(keys.isdisjoint(self._survivors.votes_of(name, key).targets) for name in blind):
-            cause = f"no HTTP check has passed from {'another site' if is_everyone else names}"
+        elif any(
+            each.cluster == cluster and each.reply and each.reply.is_rejection
+            for each in stored_ports({}, votes)
+        ):
+            cause = "it rejects gtm's requests with 403, 429 or a demand for a client certificate"
         else:
-            reason = f"too few hosts at the ingress of {cluster} give a quick, uncached 2xx response"
-            fix = "add a healthCheck with a path that only the application answers"
-            return Diagnosis(Cause.UNPROVEN_HOSTS, reason, fix)
+            cause = f"no HTTP check has passed from {'another site' if is_everyone else names}"
+            if any(not keys.isdisjoint(vote.targets) for vote in votes):
+                kept = (each for each in sorted(keys) if not all(_fails(vote, each) for vote in votes))
+                cause += f" at {join_names([each.removesuffix(INGRESS_KEY_SUFFIX) for each in kept])}"
         reason = f"the ingress of {cluster} has only a TCP check, because {cause}"
         return Diagnosis(Cause.TCP_ONLY, reason, _HTTP_FIX)
 

@@ -59,6 +59,8 @@ class Outlook(Comparison, frozen=True, kw_only=True):
     impact: Impact
     undetected: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
     """One sentence for each service that would keep a lost cluster in its DNS answers."""
+    assumption: str | msgspec.UnsetType = msgspec.UNSET
+    """The condition on which the other services leave a lost cluster. Absent if there is none."""
     addresses: tuple[AddressChange, ...] | msgspec.UnsetType = msgspec.UNSET
     """The changes to the answers of services with targets. Absent if there are none."""
     recoveries: tuple[NeededRecovery, ...] | msgspec.UnsetType = msgspec.UNSET
@@ -79,6 +81,8 @@ class Loss(msgspec.Struct, frozen=True, kw_only=True):
     impact: Impact
     undetected: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
     """One sentence for each service that would keep a lost cluster in its DNS answers."""
+    assumption: str | msgspec.UnsetType = msgspec.UNSET
+    """The condition on which the other services leave a lost cluster. Absent if there is none."""
     recoveries: tuple[NeededRecovery, ...] | msgspec.UnsetType = msgspec.UNSET
     """The recovery plans to run. `outcomes` and `unserved` omit the services of those that are ready."""
     bound: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET

@@ -27,9 +27,7 @@ class Cause(Enum):
     ISOLATED_WITNESS = auto()
     UNREACHED_LOAD_BALANCER = auto()
     TCP_ONLY = auto()
-    """The ingress has no HTTP check."""
-    UNPROVEN_HOSTS = auto()
-    """The ingress has HTTP checks, but too few of their responses are known to come from the cluster."""
+    """The ingress has no HTTP check at some address."""
     WITNESS_QUORUM = auto()
     ETCD_QUORUM = auto()
     ETCD_UNKNOWN = auto()
@@ -41,8 +39,8 @@ class Cause(Enum):
 
 NOWHERE_TO_GO = frozenset({Cause.BOUND, Cause.SINGLE_ACTIVE, Cause.NO_OTHER_CLUSTER})
 """The causes for which detecting the loss would not help."""
-INGRESS_CAUSES = frozenset({Cause.TCP_ONLY, Cause.UNPROVEN_HOSTS})
 ETCD_CAUSES = frozenset({Cause.ETCD_QUORUM, Cause.ETCD_UNKNOWN, Cause.ETCD_UNREACHABLE})
+LOAD_BALANCER_ASSUMPTION = "if the load balancer stops responding or gives errors"
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,6 +80,8 @@ class LossVerdict:
     etcd: EtcdAfterLoss = field(default_factory=EtcdAfterLoss)
     dns_plans: Mapping[ServiceName, ServicePlan] = field(default_factory=dict)
     """The client routes after the loss, for each service whose loss would go undetected."""
+    assumption: str = ""
+    """The condition on which the services without a gap leave a load balancer that outlives its cluster."""
 
     @property
     def is_plain_yes(self) -> bool:
@@ -111,7 +111,7 @@ def describe_gaps(gaps: Iterable[Gap]) -> list[Sentence]:
     sentences = []
     for first, *others in group_gaps(gaps):
         cluster = first.cluster
-        if first.cause in INGRESS_CAUSES:
+        if first.cause is Cause.TCP_ONLY:
             services = first.service + (f" and {len(others)} more" if others else "")
             sentences.append(
                 f"{services}: {first.reason}. DNS would keep returning {cluster} "

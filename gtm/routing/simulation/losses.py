@@ -31,6 +31,7 @@ class AfterLoss:
     world: World
     plan: RoutingPlan
     undetected_loss_warnings: tuple[str, ...]
+    assumption: str
 
 
 def after_loss(
@@ -64,7 +65,10 @@ def after_loss(
         callers = (route for route in services[name].routes if route.source.kind is SourceKind.CLUSTER)
         services[name] = replace(services[name], routes=(*dns_plan.client_routes(), *callers))
     return AfterLoss(
-        after, replace(replanned.plan, services=services), tuple(describe_gaps(verdict.undetected))
+        after,
+        replace(replanned.plan, services=services),
+        tuple(describe_gaps(verdict.undetected)),
+        verdict.assumption,
     )
 
 

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Answers "can we lose this site?" for `gtm whatif`, `gtm doctor` and `gtm recovery status`.
 
-Invariant: a service without a gap leaves the lost clusters on every surviving DNS node.
+Invariant: a service without a gap leaves the lost clusters on every surviving DNS node, if their load
+balancers stop responding or give errors.
 
 It holds because this module predicts only what the surviving witnesses would observe. The code that decides a
 real failover then decides this one: the ingress rule, both quorums, the planner and each DNS node's local
@@ -28,7 +29,14 @@ from gtm.routing.shares.failover_groups import apply_failover_groups, with_group
 from gtm.routing.simulation._diagnosis import Diagnoser, immovable
 from gtm.routing.simulation._survivors import Survivors
 from gtm.routing.simulation.etcd_members import EtcdAfterLoss, EtcdMembers, etcd_without_sites
-from gtm.routing.simulation.loss_verdict import NOWHERE_TO_GO, Cause, Diagnosis, Gap, LossVerdict
+from gtm.routing.simulation.loss_verdict import (
+    LOAD_BALANCER_ASSUMPTION,
+    NOWHERE_TO_GO,
+    Cause,
+    Diagnosis,
+    Gap,
+    LossVerdict,
+)
 from gtm.routing.simulation.scenarios import apply_ledger_writes
 
 _NO_ALTERNATIVE = Diagnosis(
@@ -151,6 +159,9 @@ class _Loss:
                 diagnosis := self._diagnoser.of_delay(key, cluster)
             ):
                 late_gaps.append(_gap(service, cluster, diagnosis, ""))
+        behind_balancers = {cluster for cluster, _ in self._survivors.http_balancers}
+        leaving = {(str(key), cluster) for key, cluster in self._affected() if cluster in behind_balancers}
+        leaving -= {(gap.service, gap.cluster) for gap in (*gaps, *standby_gaps)}
         return LossVerdict(
             gaps=tuple(gaps),
             standby_gaps=tuple(standby_gaps),
@@ -158,6 +169,7 @@ class _Loss:
             cluster_gaps=self._cluster_gaps,
             etcd=store,
             dns_plans=dns_plans,
+            assumption=LOAD_BALANCER_ASSUMPTION if leaving else "",
         )
 
     def _affected(self) -> Iterator[tuple[ServiceKey, ClusterName]]:

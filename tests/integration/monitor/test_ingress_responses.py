@@ -23,7 +23,7 @@ from tests.support.stream_server import StreamServer
 from tests.support.waiting import until_answered
 
 pytestmark = [pytest.mark.integration, pytest.mark.skipif(bool(SKIP_REASON), reason=SKIP_REASON)]
-OTHERS = [ServiceKey("shop", name) for name in ("a", "b")]
+OTHER = ServiceKey("shop", "a")
 
 
 class LoadBalancer(Ingress):
@@ -94,18 +94,15 @@ async def test_a_host_that_the_load_balancer_answers_leaves_with_its_silent_clus
 ):
     async with load_balancer(tmp_path) as ingress:
         ingress.respond = lambda host, _path: (status, headers, 0) if host == HOST else (200, "", 0)
-        for service in OTHERS:
-            await ingress.add(service)
+        await ingress.add(OTHER)
         await ingress.restart_witness()
         await ingress.until_reply(Reply.OTHER)
-        for service in OTHERS:
-            await ingress.until_reply(Reply.SUCCESS, service, host_of(service))
+        await ingress.until_reply(Reply.SUCCESS, OTHER, host_of(OTHER))
         ingress.respond = lambda host, _path: (status, headers, 0) if host == HOST else (503, "", 0)
-        for service in OTHERS:
-            await ingress.gets_vote(healthy=False, service=service)
+        await ingress.gets_vote(healthy=False, service=OTHER)
         await ingress.gets_vote(healthy=True)
         await ingress.put(keys.cluster_ledger("us"), ClusterLedger(silent=HeartbeatLoss(at=0.0)))
-        assert (await ingress.gets_vote(healthy=False)).causes == (IngressCause.CLUSTER,)
+        assert (await ingress.gets_vote(healthy=False)).causes == (IngressCause.ADDRESS, IngressCause.CLUSTER)
 
 
 async def test_a_host_that_routes_only_v1_is_checked_there(tmp_path):

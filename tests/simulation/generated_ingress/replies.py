@@ -32,7 +32,7 @@ class IngressChecks:
 
 @cache
 def _outcome(reply, uses_tls):
-    return outcome_of(_http_result(reply, uses_tls), min(reply.delay_s, TIMEOUT_S))
+    return outcome_of(_http_result(reply, uses_tls))
 
 
 def _http_result(reply, uses_tls):

@@ -5,33 +5,31 @@ import pytest
 
 from gtm.health.ingress_hosts import CheckedHost, Ingress
 from gtm.health.ingress_rule import (
+    NO_RESPONSE,
     Departures,
-    HostState,
+    Grade,
     PortResult,
+    Trend,
     apply_rule,
-    classify_response,
-    host_state,
+    grade_response,
 )
 from gtm.model.ids import ServiceKey
-from gtm.model.vote import IngressCause, Reply
+from gtm.model.vote import IngressCause
 
-OK, OTHER, ERROR = PortResult(Reply.SUCCESS), PortResult(Reply.OTHER), PortResult(Reply.GATEWAY_ERROR)
-CLOSED, TIMEOUT = PortResult(Reply.NO_RESPONSE), PortResult(Reply.TIMEOUT)
-UP, DOWN, UNKNOWN, IGNORED = HostState.UP, HostState.DOWN, HostState.UNKNOWN, HostState.IGNORED
+
+def gives(status, best=Grade.SUCCESS, **headers):
+    return PortResult(grade_response(status, **headers), best)
+
+
+OK, CACHED, OTHER = gives(200), gives(200, has_age_header=True), gives(302, Grade.OTHER)
+ERROR, CLOSED = gives(503), PortResult(NO_RESPONSE, Grade.SUCCESS)
+UNREACHED, ALWAYS_503 = PortResult(NO_RESPONSE), gives(503, Grade.UNAVAILABLE)
 HOST, ADDRESS, CLUSTER = IngressCause.HOST, IngressCause.ADDRESS, IngressCause.CLUSTER
 TCP_SERVICE = ServiceKey("shop", "tcp")
 
 
-def new(result, *, elsewhere=False):
-    return result._replace(has_responded=False, was_up_elsewhere=elsewhere)
-
-
 def old(result):
     return result._replace(is_recent=False)
-
-
-def slow(result):
-    return result._replace(is_slow=True)
 
 
 def checked(name, cluster="eu"):
@@ -57,79 +55,109 @@ def decide(hosts_by_address, silent=(), before=None, service_of=lambda host: hos
             services=frozenset(by_service),
             hosts_by_service=by_service | {TCP_SERVICE: ()},
         )
-        if any(hosts.values()):
-            results[address] = {
-                name: ports if isinstance(ports, dict) else {443: ports}
-                for name, ports in hosts.items()
-                if ports
-            }
+        for name, ports in hosts.items():
+            if ports:
+                results.setdefault(name, {})[address] = ports if isinstance(ports, dict) else {443: ports}
     return apply_rule(ingresses, results, silent, before)
 
 
 @pytest.mark.parametrize(
-    ("statuses", "has_age", "reply"),
-    [
-        ((200, 204, 299), False, Reply.SUCCESS),
-        ((200, 299), True, Reply.OTHER),
-        ((199, 300, 302, 403, 404, 500, 501, 505), False, Reply.OTHER),
-        ((502, 503, 504), False, Reply.GATEWAY_ERROR),
-        ((503,), True, Reply.GATEWAY_ERROR),
-    ],
+    ("statuses", "grade"),
+    [((200, 204, 299), 3), ((300, 302, 403, 404, 429), 2), ((500, 501, 505), 1), ((502, 503, 504), 0)],
 )
-def test_a_response_is_classified_by_its_status_and_age_header(statuses, has_age, reply):
-    assert {classify_response(status, has_age_header=has_age) for status in statuses} == {reply}
+def test_a_response_is_graded_by_its_status(statuses, grade):
+    assert {grade_response(status).grade for status in statuses} == {grade}
 
 
 @pytest.mark.parametrize(
-    ("ports", "state"),
+    ("eu", "us", "silent", "is_down"),
     [
-        ({}, IGNORED),
-        ({443: PortResult(None)}, IGNORED),
-        ({8080: ERROR}, IGNORED),
-        ({443: OK}, UP),
-        ({443: OTHER}, UNKNOWN),
-        ({443: ERROR}, DOWN),
-        ({443: CLOSED}, DOWN),
-        ({80: CLOSED}, DOWN),
-        ({443: TIMEOUT}, DOWN),
-        ({443: new(ERROR)}, IGNORED),
-        ({443: new(CLOSED)}, IGNORED),
-        ({443: new(TIMEOUT)}, IGNORED),
-        ({443: new(ERROR, elsewhere=True)}, DOWN),
-        ({443: new(CLOSED, elsewhere=True)}, IGNORED),
-        ({443: new(TIMEOUT, elsewhere=True)}, IGNORED),
-        ({443: slow(TIMEOUT)}, IGNORED),
-        ({443: slow(CLOSED)}, DOWN),
-        ({443: slow(ERROR)}, DOWN),
-        ({80: OK, 443: ERROR}, DOWN),
-        ({80: ERROR, 443: OK}, DOWN),
-        ({80: CLOSED, 443: OK}, UP),
-        ({80: TIMEOUT, 443: OTHER}, UNKNOWN),
-        ({80: OTHER, 443: TIMEOUT}, DOWN),
-        ({80: OTHER, 443: new(CLOSED)}, UNKNOWN),
-        ({80: OK, 443: CLOSED}, UP),
-        ({80: OTHER, 443: OK}, UP),
-        ({80: new(ERROR, elsewhere=True), 443: OTHER}, DOWN),
-        ({80: OK, 443: new(ERROR, elsewhere=True)}, UP),
+        # An error beside another cluster's 2xx
+        (gives(500, Grade.ERROR), OK, "", True),
+        (ALWAYS_503, OK, "", True),
+        (PortResult(NO_RESPONSE, Grade.UNAVAILABLE), OK, "", True),
+        (gives(404), OK, "", True),
+        (gives(404, Grade.OTHER), OK, "", False),
+        (gives(404), CACHED, "", False),
+        (gives(404), OK, "us", False),
+        (gives(404), OTHER, "", False),
+        (gives(404), None, "", False),
+        (UNREACHED, OK, "eu", False),
+        # A fall from the best grade
+        (ERROR, None, "", True),
+        (CLOSED, OTHER, "", True),
+        (gives(500, Grade.OTHER), OTHER, "", True),
+        (gives(500, Grade.ERROR), OTHER, "eu", False),
+        (gives(302), OK, "", False),
+        (gives(429), OK, "", False),
+        (gives(302), OK, "eu", True),
+        (gives(302), None, "eu", True),
+        (OTHER, OK, "eu", False),
+        (CACHED, OK, "eu", False),
+        # The waiver
+        (ERROR, CLOSED, "", False),
+        (ERROR, ALWAYS_503, "", False),
+        (ERROR, gives(500), "", True),
+        (ERROR, UNREACHED, "", True),
+        (ERROR, ERROR, "eu", True),
+        (gives(500), gives(500), "eu", False),
+        (gives(302), gives(302), "eu", False),
+        ({80: OTHER, 443: ERROR}, {80: OTHER, 443: ERROR}, "", False),
+        ({80: ERROR}, {443: OTHER}, "", True),
+        # Two ports
+        ({80: OK, 443: ERROR}, OK, "eu", False),
+        ({80: ERROR, 443: OK}, OK, "eu", False),
+        ({80: CACHED, 443: ERROR}, OK, "", True),
+        ({80: OTHER, 443: CLOSED}, OK, "", True),
+        ({80: ERROR, 443: OTHER}, OK, "", True),
+        ({80: CLOSED, 443: OTHER}, OK, "", False),
+        ({80: CLOSED, 443: gives(404, Grade.OTHER)}, OK, "", True),
+        ({80: OTHER, 443: UNREACHED}, OK, "", False),
     ],
 )
-def test_the_ports_of_a_host_are_ranked(ports, state):
-    assert host_state(checked("a"), ports) is state
+def test_a_host_is_down(eu, us, silent, is_down):
+    assert (("eu/1", "a") in decide({"eu/1": {"a": eu}, "us/1": {"a": us}}, {silent}).hosts) == is_down
+
+
+@pytest.mark.parametrize("was_down", [False, True])
+@pytest.mark.parametrize(
+    ("eu", "us"), [(ERROR, OK._replace(trend=Trend.FAILING)), (ERROR._replace(trend=Trend.RECOVERING), OK)]
+)
+def test_a_host_neither_leaves_nor_returns_while_the_comparison_is_about_to_change(eu, us, was_down):
+    before = Departures(hosts=frozenset([("eu/1", "a")] * was_down))
+    assert decide({"eu/1": {"a": eu}, "us/1": {"a": us}}, (), before).hosts == before.hosts
+
+
+def test_a_second_address_is_no_other_cluster():
+    departures = decide({"eu/1": {"a": ERROR}, "eu/2": {"a": ERROR}})
+    assert (len(departures.hosts), departures.failing_everywhere) == (2, set())
+
+
+def test_a_host_that_fails_in_every_other_cluster_still_leaves_for_a_working_address_of_its_own():
+    departures = decide({"eu/1": {"a": ERROR}, "eu/2": {"a": OK}, "us/1": {"a": ERROR}})
+    assert departures.hosts == {("eu/1", "a"), ("us/1", "a")}
+
+
+@pytest.mark.parametrize(("result", "named"), [(ERROR, {"a"}), (gives(500), {"a"}), (gives(404), set())])
+def test_a_host_that_has_fallen_to_an_error_everywhere_is_named(result, named):
+    departures = decide({"eu/1": {"a": result}, "us/1": {"a": result}})
+    assert departures == Departures(failing_everywhere=frozenset(named))
 
 
 @pytest.mark.parametrize(
     ("hosts", "is_silent", "has_left", "leaves"),
     [
         ({"a": ERROR, "b": ERROR}, False, False, True),
-        ({"a": ERROR, "b": ERROR, "c": new(ERROR), "d": None}, False, False, True),
+        ({"a": ERROR, "b": ERROR, "c": OTHER, "d": None}, False, False, True),
         ({"a1": ERROR, "a2": ERROR}, False, False, False),
-        ({"a": ERROR}, True, False, True),
-        ({"a": new(ERROR)}, True, False, False),
+        ({"a": ERROR, "b": OTHER}, True, False, True),
+        ({"a": ALWAYS_503}, True, False, False),
         ({"a": None}, True, False, False),
-        ({"unready": ERROR, "a": new(ERROR), "b": ERROR}, False, False, False),
-        ({"unready": OK, "a": new(ERROR), "b": ERROR}, True, False, True),
-        ({"a": ERROR, "b": ERROR, "c": OK}, True, False, False),
-        ({"a": ERROR, "b": ERROR, "c": OTHER}, True, False, False),
+        ({"unready": ERROR, "b": ERROR}, False, False, False),
+        ({"unready": OK, "b": ERROR}, True, False, True),
+        ({"a": ERROR, "b": ERROR, "c": OK}, False, False, False),
+        ({"a": ERROR, "b": ERROR, "c": OK}, True, False, True),
+        ({"a": ERROR, "c": OK}, True, False, False),
         ({"a": ERROR, "b": ERROR, "c": old(OK)}, False, False, True),
         ({"a": ERROR, "b": ERROR, "c": {80: OTHER, 443: old(OK)}}, False, False, True),
         ({"a": ERROR, "b": ERROR, "c": {80: old(CLOSED), 443: OK}}, False, False, False),
@@ -137,8 +165,12 @@ def test_the_ports_of_a_host_are_ranked(ports, state):
         ({"a": {80: OTHER, 443: old(ERROR)}}, True, False, False),
         ({"a": {80: old(CLOSED), 443: ERROR}}, True, False, True),
         ({"a": old(ERROR), "b": old(OK)}, False, True, True),
+        ({"a": old(ERROR), "b": old(ERROR), "c": OTHER}, False, True, True),
         ({"a": None}, False, True, True),
-        ({"a": ERROR, "b": OTHER}, True, True, False),
+        ({"a": ALWAYS_503}, False, True, True),
+        ({"a": ERROR, "b": OTHER}, False, True, False),
+        ({"a": old(ERROR), "b": OTHER}, True, True, True),
+        ({"a": ERROR, "b": OK}, True, True, False),
     ],
 )
 def test_an_address_leaves(hosts, is_silent, has_left, leaves):
@@ -150,25 +182,20 @@ def test_an_address_leaves(hosts, is_silent, has_left, leaves):
 @pytest.mark.parametrize(
     ("first", "second", "is_silent", "has_left", "leaves"),
     [
-        ({"a": ERROR, "b": ERROR, "c": OTHER}, {}, True, False, True),
-        ({"a": ERROR, "b": ERROR, "c": OTHER}, {}, False, False, False),
-        ({"a": ERROR}, {"b": CLOSED}, True, False, True),
-        ({"a1": ERROR}, {"a2": ERROR}, True, False, False),
-        ({"a": ERROR, "b": old(ERROR)}, {}, True, False, False),
+        ({"a": ERROR, "c": OTHER}, {}, True, False, True),
+        ({"a": ERROR, "b": ERROR}, {}, False, False, False),
+        ({"a1": ERROR, "a2": ERROR}, {"c": OK}, True, False, False),
+        ({"a": old(ERROR)}, {}, True, False, False),
         ({"a": ERROR, "b": ERROR}, {"c1": OK, "c2": OK}, True, False, True),
         ({"a": ERROR, "b": ERROR}, {"c": OK, "d": OK}, True, False, False),
         ({"a": ERROR, "b": ERROR}, {"c": OK, "d": old(OK)}, True, False, True),
-        ({"a": ERROR, "b": ERROR}, {"c": OTHER, "d": OTHER}, True, False, True),
-        ({"a": ERROR, "b": ERROR}, {"b": OTHER}, True, False, False),
+        ({"b": ERROR}, {"b": OTHER}, True, False, False),
         ({"a": ERROR, "b1": ERROR, "b2": OK}, {}, True, False, False),
         ({"a": ERROR, "b": ERROR}, {"b": old(OK), "c": OK}, True, False, False),
         ({"a": ERROR, "b": ERROR}, {"b": old(OK), "c": OTHER}, True, False, True),
-        ({"a": old(ERROR)}, {}, False, True, True),
-        ({"a": old(ERROR), "b": old(ERROR), "c": OTHER}, {}, True, True, True),
-        ({"a": old(ERROR), "b": old(ERROR), "c": OTHER}, {}, False, True, False),
+        ({"a": ERROR}, {}, False, True, False),
+        ({"a": old(ERROR), "c": OTHER}, {}, True, True, True),
         ({"a": old(ERROR), "b": old(ERROR), "c": OK}, {}, True, True, False),
-        ({"a": ERROR, "b1": ERROR, "b2": OTHER}, {}, True, True, False),
-        ({"a": None}, {}, True, True, False),
     ],
 )
 def test_a_cluster_leaves(first, second, is_silent, has_left, leaves):
@@ -201,16 +228,6 @@ def test_a_cluster_that_leaves_does_not_take_an_address_that_another_cluster_sha
     assert (departures.clusters, {address for _, address in departures.causes}) == ({"eu"}, {"eu/1"})
 
 
-@pytest.mark.parametrize(
-    ("in_us", "sibling", "leaves"),
-    [(ERROR, OK, False), (ERROR, OTHER, False), (OTHER, OK, True), (None, OK, True), (ERROR, None, True)],
-)
-def test_a_host_that_is_down_everywhere_is_ignored_beside_a_sibling_that_responds(in_us, sibling, leaves):
-    addresses = {"eu/1": {"a": ERROR, "b": sibling}, "us/1": {"a": in_us, "b": OK}}
-    departures = decide(addresses, service_of=lambda _: "web")
-    assert departures.hosts == ({("eu/1", "a")} if leaves else set())
-
-
-def test_ignored_hosts_do_not_move_a_cluster_whose_agent_falls_silent():
-    hosts = {"a": ERROR, "b": ERROR, "c": OK}
-    assert decide({"eu/1": hosts, "us/1": hosts}, {"eu"}, service_of=lambda _: "web") == Departures()
+def test_hosts_that_give_500_everywhere_do_not_move_a_cluster_whose_agent_falls_silent():
+    hosts = {"a": gives(500), "b": gives(500), "c": OK}
+    assert not decide({"eu/1": hosts, "us/1": hosts}, {"eu"}).causes

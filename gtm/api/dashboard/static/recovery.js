@@ -18,6 +18,7 @@ export function view({ data, stale }) {
     !data ? h("p", { class: "quiet" }, "Loading…") : [
       h("section", { class: "card", "aria-label": "Sites" }, table("Losing one site at a time", ["Site", "Can be lost", "Details"],
         data.sites.map((site) => [site.site, site.state === "ready" && site.reasons.length ? verdict("unknown", "yes, with caveats") : verdict(site.state, ANSWERS[site.state] ?? "unknown"), [
+          site.assumption && h("p", {}, `DNS fails over only ${site.assumption}.`),
           site.reasons.map((reason) => h("p", {}, prose(reason))),
           site.commands.map((command) => h("p", {}, "After fencing it: ", h("code", {}, command)))]]))),
       data.plans.map((plan) => planCard(plan, plan.state === "ready" && plan.planned_move_problems.length

@@ -52,9 +52,10 @@ export function view({ status, data, choice, choose }) {
   ];
 }
 
-function verdictOf({ totals, unserved, outcomes, recoveries = [], bound = [] }) {
+function verdictOf({ totals, unserved, outcomes, undetected = [], recoveries = [], bound = [] }) {
   const missing = Object.values(unserved).reduce((sum, rate) => sum + rate, 0);
   if (outcomes.length || missing > 0.5) return ["bad", missing > 0.5 ? `${number(missing)} requests/s exceed capacity` : "some traffic is not served"];
+  if (undetected.length) return ["bad", "DNS may keep returning the lost cluster"];
   if (recoveries.length) return ["held", `needs the recovery of ${recoveries.map(({ plan }) => plan).join(", ")}`];
   if (bound.length) return ["held", `${bound.length === 1 ? "1 bound service does" : `${bound.length} bound services do`} not move`];
   if (!totals.some((row) => row.limit)) return ["idle", "all services stay available; capacity is unknown"];
@@ -101,6 +102,8 @@ export function outcome(result, lost, progress = 1) {
   const moved = groupedChanges(result.shares.filter((row) => row.before !== row.after));
   return h("div", { class: "rows" },
     h("p", {}, tag(...verdictOf(result)), totals.length > 0 && h("span", { class: "quiet small" }, " Filled bar: forecast load. Line: current load. Full bar: limit.")),
+    result.undetected?.map((text) => h("p", { class: "alarm" }, prose(text))),
+    result.assumption && h("p", { class: "quiet" }, `DNS fails over only ${result.assumption}.`),
     result.recoveries?.map(({ summary }) => h("p", { class: "alarm held" }, prose(summary))),
     result.bound?.map((text) => h("p", { class: "alarm held" }, text)),
     result.outcomes.map((text) => h("p", { class: "alarm" }, text)),

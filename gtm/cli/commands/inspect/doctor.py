@@ -78,6 +78,7 @@ async def doctor(
             console.print("To accept a risk, run: gtm doctor --accept NAME --reason TEXT")
         if not diagnosis["risks"]:
             console.print(f"nothing {'else ' if accepted else ''}found ({', '.join(diagnosis['checked'])})")
+        _print_assumptions(diagnosis, console)
         print_nodes(diagnosis, console)
         print_etcd_size(diagnosis, console)
         _print_root_outlook(diagnosis, console)
@@ -85,6 +86,11 @@ async def doctor(
     show(diagnosis, output, print_table)
     if diagnosis["risks"]:
         raise typer.Exit(EXIT_FAILED)
+
+
+def _print_assumptions(diagnosis: Row, console: Console) -> None:
+    for cluster, assumption in diagnosis.get("assumptions", {}).items():
+        console.print(f"the loss of {cluster} is detected only {assumption}")
 
 
 def _print_root_outlook(diagnosis: Row, console: Console) -> None:

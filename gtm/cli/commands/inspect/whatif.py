@@ -27,7 +27,7 @@ from gtm.cli.output import (
     make_table,
     show,
 )
-from gtm.cli.render.forecasts import problems_of, show_problems, show_whole_forecast
+from gtm.cli.render.forecasts import problems_of, show_assumption, show_problems, show_whole_forecast
 from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import parse_duration
@@ -288,6 +288,8 @@ def _print_losses(forecast_by_loss: dict[str, Row], console: Console) -> None:
         ]
     console.print(summary)
     show_problems(problems, console)
+    for name, changes in forecast_by_loss.items():
+        show_assumption(name.replace("+", " and "), changes, console)
     if not has_limits:
         console.print(
             "It is unknown whether the other clusters can carry the load. That needs "

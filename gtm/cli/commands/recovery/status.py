@@ -137,7 +137,8 @@ def _print_report(report: RecoveryStatus, console: Console) -> None:
         answer = _ANSWERS.get(site.state, "unknown"), _STYLES.get(site.state, "red")
         if site.state is Readiness.READY and site.reasons:
             answer = "yes, with caveats", "yellow"
-        console.print(Text.assemble(f"Can we lose {site.site} now? ", answer))
+        condition = f", {site.assumption}" if site.assumption and site.state is Readiness.READY else ""
+        console.print(Text.assemble(f"Can we lose {site.site} now? ", answer, condition))
         if site.reasons:
             console.print(make_grid(*(("  -", reason) for reason in site.reasons)))
         if lost := [

@@ -87,7 +87,11 @@ def recovery_status(
             reasons[_MAX_REASONS:] = [f"and {len(reasons) - _MAX_REASONS} more"]
         sites.append(
             SiteReadiness(
-                site=site, state=worst_state(findings), reasons=tuple(reasons), commands=tuple(commands)
+                site=site,
+                state=worst_state(findings),
+                reasons=tuple(reasons),
+                commands=tuple(commands),
+                assumption=verdict.assumption,
             )
         )
     return RecoveryStatus(

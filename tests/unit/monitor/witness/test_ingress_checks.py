@@ -37,8 +37,8 @@ async def ingress():
     server.close()
 
 
-@pytest.mark.parametrize(("passing", "failing"), [(302, 502), (403, 503), (404, 504), (500, 503)])
-async def test_only_a_gateway_error_fails_and_no_redirect_is_followed(ingress, passing, failing):
+@pytest.mark.parametrize(("passing", "failing"), [(302, 502), (403, 503), (404, 504), (500, 503), (200, 500)])
+async def test_only_a_fall_to_an_error_fails_and_no_redirect_is_followed(ingress, passing, failing):
     await ingress.export(HOST)
     ingress.status = passing
     await ingress.restart_witness()

@@ -1,0 +1,208 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Ingresses whose responses change, on purpose or by a fault, in virtual time."""
+
+from collections import Counter
+
+import pytest
+from msgspec.structs import replace
+
+from gtm.incidents.compute import compute_incidents
+from gtm.model.report import ClusterProfile
+from gtm.routing.simulation.site_loss import assess_loss
+from gtm.store import keys
+from tests.simulation.ingress_fleet import CERTIFICATE_REQUIRED, IngressFleet, Response
+from tests.support.ingress_records import balancer
+
+THREE, CLUSTERS = ["shop/a", "shop/b", "shop/c"], ("eu", "us", "ap")
+SHOP_A, ADMIN = "a.shop.example.com", "admin.example.com"
+EXPIRED = Response(200, is_certificate_expired=True)
+
+
+def set_addresses(fleet, count):
+    addresses = tuple(f"10.0.0.{number + 1}" for number in range(count))
+    gateway = replace(balancer(addresses[0]), addresses=addresses)
+    fleet.store.put(keys.profile("eu"), ClusterProfile(gateways=(gateway,)))
+    return addresses
+
+
+def incidents(fleet):
+    return {each.kind: each for each in compute_incidents(fleet.cycle.world, fleet.cycle.plan)}
+
+
+def nothing_moves(fleet, seconds):
+    return all(fleet.run(1) or fleet.served_by("eu") == fleet.services for _ in range(seconds))
+
+
+def verdict(fleet):
+    return assess_loss(fleet.cycle.plan_cache.fleet, fleet.cycle.plan, ["eu"])
+
+
+def test_a_cluster_that_was_slow_before_it_died_leaves():
+    fleet = IngressFleet(THREE)
+    fleet.errors["eu"] = Response(200, delay_s=6)
+    assert nothing_moves(fleet, 12)
+    fleet.kill("eu")
+    fleet.errors["eu"] = Response(504, delay_s=10)
+    fleet.run(50)
+    assert fleet.served_by("us") == THREE
+
+
+def test_two_addresses_of_one_cluster_do_not_excuse_a_host():
+    fleet = IngressFleet([], ("eu", "us"))
+    fleet.export("shop/a", SHOP_A, ADMIN)
+    set_addresses(fleet, 2)
+    fleet.run(20)
+    fleet.errors["eu", ADMIN] = "HTTP 503"
+    fleet.run(25)
+    assert fleet.served_by("us") == ["shop/a"]
+
+
+@pytest.mark.parametrize(
+    ("response", "reason"),
+    [("HTTP 500", "HTTP 500"), ("HTTP 404", "HTTP 404"), (EXPIRED, "the certificate has expired")],
+)
+def test_a_cluster_with_ready_pods_leaves_and_its_incident_says_why(response, reason):
+    fleet = IngressFleet(THREE)
+    fleet.processes.clear()  # The best grade and the valid certificate come from the stored votes.
+    fleet.errors["eu"] = response
+    fleet.run(25)
+    assert fleet.served_by("us") == THREE
+    assert f"{SHOP_A}: {reason}" in incidents(fleet)["cluster-out"].summary
+    fleet.errors.clear()
+    fleet.run(90)
+    assert fleet.served_by("eu") == THREE
+
+
+def test_the_incident_of_a_host_that_left_one_of_two_addresses_names_the_status():
+    fleet = IngressFleet(THREE[:1])
+    broken, _ = set_addresses(fleet, 2)
+    fleet.errors[broken] = "HTTP 500"
+    assert nothing_moves(fleet, 30)
+    assert f"fails at {broken} ({SHOP_A}: HTTP 500)" in incidents(fleet)["address-failing"].summary
+
+
+def test_a_certificate_that_no_witness_saw_valid_moves_nothing():
+    assert nothing_moves(IngressFleet(THREE, errors={"eu": EXPIRED}), 20)
+
+
+def test_a_dead_cluster_leaves_although_its_load_balancer_redirects_to_a_sorry_page():
+    fleet = IngressFleet([f"shop/app{number}" for number in range(20)])
+    fleet.run(20)
+    fleet.kill("eu")
+    fleet.errors["eu"] = "HTTP 302"
+    fleet.run(40)
+    assert fleet.served_by("eu") == []
+
+
+@pytest.mark.parametrize("status", [302, 401, 404])
+def test_whatif_says_yes_for_hosts_that_never_give_2xx_and_they_leave(status):
+    fleet = IngressFleet(THREE, errors=dict.fromkeys(CLUSTERS, Response(status)))
+    assert verdict(fleet).is_plain_yes
+    assert verdict(fleet).assumption == "if the load balancer stops responding or gives errors"
+    fleet.kill("eu")
+    fleet.run(20)
+    assert fleet.served_by("us") == THREE
+
+
+@pytest.mark.parametrize("response", [CERTIFICATE_REQUIRED, "HTTP 403", "HTTP 429"])
+def test_whatif_and_doctor_name_the_hosts_whose_checks_the_load_balancer_rejects(response):
+    fleet = IngressFleet(THREE[:1], errors={"eu": "HTTP 302"})
+    fleet.errors["eu"] = response
+    fleet.run(20)
+    whatif, doctor = fleet.warnings()
+    assert whatif == doctor
+    assert whatif.startswith("shop/a: the ingress of eu has only a TCP check, because it rejects gtm's")
+
+
+@pytest.mark.parametrize(("broken", "moved"), [(["eu"], THREE), (["eu", "us"], [])])
+def test_with_two_clusters_a_404_moves_traffic_although_each_agent_sees_only_one(broken, moved):
+    fleet = IngressFleet(THREE, ("eu", "us"))
+    fleet.errors = dict.fromkeys(broken, "HTTP 404")
+    fleet.run(25)
+    assert (fleet.served_by("us"), bool(incidents(fleet))) == (moved, bool(moved))
+
+
+def test_whatif_names_an_address_that_no_witness_can_check():
+    fleet = IngressFleet(THREE, errors={"eu": "timeout after 10s"})
+    assert (len(verdict(fleet).gaps), verdict(fleet).assumption) == (3, "")
+
+
+@pytest.mark.parametrize("response", [CERTIFICATE_REQUIRED, "HTTP 302", "HTTP 403", "HTTP 429"])
+def test_a_deliberate_change_in_one_cluster_at_a_time_moves_nothing(response):
+    fleet = IngressFleet(THREE)
+    for cluster in CLUSTERS:
+        fleet.errors[cluster] = response
+        assert nothing_moves(fleet, 20)
+    assert not incidents(fleet)
+    fleet.change(stopped=frozenset({"eu"}))
+    assert nothing_moves(fleet, 30)
+
+
+@pytest.mark.parametrize("status", [404, 500, 503])
+def test_a_host_that_changes_everywhere_at_once_moves_nothing_and_an_error_opens_an_incident(status):
+    fleet = IngressFleet(THREE)
+    fleet.errors = {(cluster, SHOP_A): Response(status) for cluster in CLUSTERS}
+    assert nothing_moves(fleet, 25)
+    summary = f"shop/a: the HTTP check fails in every cluster for {SHOP_A} (HTTP {status})"
+    assert [each.summary for each in incidents(fleet).values()] == [summary] * (status >= 500)
+    fleet.errors.clear()
+    assert nothing_moves(fleet, 20)
+    assert not incidents(fleet)
+
+
+def test_an_agent_that_sees_only_the_failing_clusters_opens_no_incident_for_every_cluster():
+    fleet = IngressFleet(THREE[:1])
+    fleet.errors = {"us": "HTTP 500", "ap": "HTTP 500"}
+    assert nothing_moves(fleet, 25)
+    assert "host-failing" not in incidents(fleet)
+
+
+def test_a_new_path_starts_with_its_own_best_grade():
+    fleet = IngressFleet(THREE[:1])
+    fleet.export("shop/a", path="/v2")
+    fleet.errors["eu"] = "HTTP 404"
+    assert nothing_moves(fleet, 30)
+
+
+def test_a_cluster_gets_no_more_requests_for_three_addresses_than_for_one_until_a_check_fails():
+    def requests_in(seconds):
+        fleet.requests.clear()
+        fleet.run(seconds)
+        return Counter(address for address, _ in fleet.requests if address in addresses)
+
+    fleet = IngressFleet(THREE[:1])
+    addresses = set_addresses(fleet, 3)
+    fleet.run(15)
+    assert requests_in(60) == dict.fromkeys(addresses, 5 * 12 // 3), "five witnesses share 60 a minute"
+    fleet.errors[addresses[0]] = "HTTP 503"
+    fleet.run(30)
+    assert requests_in(15) == dict.fromkeys(addresses, 5 * 3)
+    fleet.errors.clear()
+    fleet.run(15)
+    assert requests_in(15) == dict.fromkeys(addresses, 5)
+    fleet.change(stopped=frozenset({"eu"}))
+    fleet.run(25)
+    assert requests_in(15) == dict.fromkeys(addresses, 5 * 3)
+
+
+def test_a_cluster_with_three_addresses_leaves_as_fast_as_one_with_one():
+    def failover_s(count):
+        fleet = IngressFleet(THREE[:1])
+        set_addresses(fleet, count)
+        fleet.run(20)
+        fleet.errors["eu"] = "HTTP 503"
+        return next(second for second in range(1, 60) if fleet.run(1) or not fleet.served_by("eu"))
+
+    assert failover_s(3) <= failover_s(1) + 1
+
+
+@pytest.mark.parametrize("us_dies", [False, True])
+def test_the_last_working_cluster_gets_the_clients_although_its_agent_sees_only_failures(us_dies):
+    fleet = IngressFleet(THREE[:1])
+    fleet.errors["eu"] = "HTTP 504"
+    fleet.run(20)
+    fleet.errors["us"] = "HTTP 504"
+    if us_dies:
+        fleet.kill("us")
+    fleet.run(25)
+    assert all(fleet.run(1) or fleet.served_by("ap") for _ in range(70))
