@@ -9,12 +9,13 @@ pass of a new row takes effect at once.
 """
 
 from dataclasses import dataclass
-from typing import Any, Generic, NamedTuple, SupportsInt, TypeVar
+from typing import Generic, NamedTuple, Never, SupportsInt, TypeVar
 
 from gtm.model.errors import ConfigError
 
 Check = TypeVar("Check")
 Result = TypeVar("Result", bound=SupportsInt)
+Result_co = TypeVar("Result_co", bound=SupportsInt, covariant=True)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -37,12 +38,12 @@ class RiseFallThresholds:
             raise ConfigError(errors)
 
 
-class ProbeState(NamedTuple, Generic[Result]):
+class ProbeState(NamedTuple, Generic[Result_co]):
     """One row of the table."""
 
-    confirmed: Result | None = None
+    confirmed: Result_co | None = None
     """The result after rise and fall, or None until the first pass or `fall` failures."""
-    contrary: tuple[Result, ...] = ()
+    contrary: tuple[Result_co, ...] = ()
     """The latest results, oldest first, while all are better than `confirmed` or all are worse."""
 
     @property
@@ -50,7 +51,7 @@ class ProbeState(NamedTuple, Generic[Result]):
         return None if self.confirmed is None else int(self.confirmed) > 0
 
 
-UNKNOWN: ProbeState[Any] = ProbeState()
+UNKNOWN: ProbeState[Never] = ProbeState()
 
 
 def next_probe_state(
