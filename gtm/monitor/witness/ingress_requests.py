@@ -3,7 +3,6 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import Any
 
 import structlog
 from pydantic import ValidationError
@@ -11,6 +10,7 @@ from pydantic import ValidationError
 from gtm.health.ingress_rule import Grade, HostReply, grade_response
 from gtm.health.ingress_schedule import HOSTS_PER_TURN, IngressRequest
 from gtm.model.document.health_check import HealthCheck, HealthCheckTls
+from gtm.model.ids import ServiceKey
 from gtm.monitor.checks.checker import HttpRequester, HttpResult
 from gtm.monitor.checks.runner import SingleRequest
 from gtm.monitor.checks.scheduler import CheckOutcomeLabel, CheckScheduler
@@ -53,7 +53,7 @@ class IngressRequests:
     def __init__(
         self,
         monitor: IngressMonitor,
-        scheduler: CheckScheduler[Any],
+        scheduler: CheckScheduler[tuple[ServiceKey, str]],
         monotonic_s: Callable[[], float],
         evaluate: Callable[[], None],
         on_outcome: Callable[[CheckOutcomeLabel], None],
