@@ -16,7 +16,7 @@ from gtm.monitor.witness import ingress_monitor
 from tests.simulation.__main__ import parse_options
 from tests.simulation.generated_ingress import command, fleet, history_command
 from tests.simulation.generated_ingress.fleet import GeneratedFleet
-from tests.simulation.generated_ingress.history import HARMLESS, Change, History, Restart
+from tests.simulation.generated_ingress.history import HARMLESS, Change, History, Restart, generate_history
 from tests.simulation.generated_ingress.history_judge import judge_history
 from tests.simulation.generated_ingress.judge import PROPERTIES, judge
 from tests.simulation.generated_ingress.scenario import Application, Balancer, Host, IngressScenario, generate
@@ -161,6 +161,11 @@ def violated(history):
     return {violation.name for violation in judge_history(history, GeneratedFleet).violations}
 
 
+@pytest.mark.parametrize("seed", range(8))
+def test_a_generated_history_breaks_no_promise(seed):
+    assert violated(generate_history(seed)) <= {"dead-stays", "healthy-leaves"}
+
+
 def mislead_witnesses(monkeypatch, status):
     """Once a history has changed anything, the checks of eu get `status`. Visitors still get the truth."""
     real_request = Truth.request
@@ -182,7 +187,7 @@ def test_the_judge_notices_a_lost_site_that_stays(promise, others, monkeypatch):
     assert violated(history) == {promise, "dead-stays"}
 
 
-@pytest.mark.parametrize("kind", [kind for kind in HARMLESS if kind != "client-certificates"])
+@pytest.mark.parametrize("kind", HARMLESS)
 def test_a_harmless_change_moves_nothing_until_the_witnesses_are_misled(kind, monkeypatch):
     history = History(FLEET, (Change(kind, "eu", 0, value=403 if kind == "firewall" else 0),), duration_s=40)
     assert violated(history) == set()
