@@ -56,7 +56,7 @@ class GatewayServer:
             self.replicas, observed_services, AgentPrometheusClient(settings.prometheus), registry
         )
         self.log_levels = LogLevelService(settings.cluster, self.replicas, self._identify)
-        self.link_checks = LinkCheckService(settings.cluster, self._identify)
+        self.link_checks = LinkCheckService(settings.cluster, self._identify, gateways=settings.gateways)
         load_reports = LoadReportService(
             gateway_name_for_peer=self._identify, on_gateway_load=self._on_load, registry=registry
         )

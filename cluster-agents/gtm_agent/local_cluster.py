@@ -18,7 +18,6 @@ from gtm.model.vote import NetworkPolicyConflict
 from gtm.runtime.supervision import Task
 from gtm.xds.gateway.grpc_clients import GatewayEgressAddresses
 from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint, read_subsets, select_endpoint
-from gtm.xds.gateway.unreachable_peers import has_healthy_peer
 from gtm.xds.resource import CLUSTER, XdsSnapshot
 from gtm.xds.resources.cluster.clusters import endpoint_selector_of, speaks_http
 from gtm.xds.resources.names import is_local_cluster, service_of
@@ -214,7 +213,7 @@ class AgentLocalComponents:
             lambda name: self._tcp_endpoints(name) if is_local_cluster(name) else [],
             connect,
             lambda key: self.merger.set_services(self._endpoints([key])),
-            lambda key: self.merger.assignment is not None and has_healthy_peer(self.merger.assignment, key),
+            self.gateway_server.link_checks.is_refused,
         )
         return refused_ports, EjectedPorts(self._healthy_tcp_endpoints, connect)
 

@@ -7,6 +7,8 @@ from contextlib import closing, suppress
 from itertools import compress, islice
 
 from gtm.model.world import World
+from gtm.monitor.checks.connection import connect_to_host
+from gtm.monitor.checks.target import LocalCheckError
 from gtm.takeover._dead_balancers import dead_ports
 
 _MAX_ADDRESSES = 32
@@ -55,10 +57,9 @@ async def _responds(host: str, port: int, timeout_s: float) -> bool:
     """Return whether a process reacts, in any protocol. The kernel accepts connections for a frozen one."""
     try:
         async with asyncio.timeout(timeout_s):
-            reader, writer = await asyncio.open_connection(host, port)
-            with closing(writer), suppress(ConnectionResetError):
-                writer.write(b"GET /.gtm/ready HTTP/1.0\r\n\r\n")
-                await reader.read(1)
-    except OSError:
+            with closing(await connect_to_host(host, port)) as connection, suppress(ConnectionResetError):
+                await connection.send(b"GET /.gtm/ready HTTP/1.0\r\n\r\n")
+                await connection.receive()
+    except (OSError, LocalCheckError):
         return False
     return True

@@ -38,6 +38,7 @@ from gtm.xds.resources.tls.transport_socket import mutual_upstream
 SERVICE, METHOD = "gtm.gateway.v1.Links", "Poll"
 
 _TIMER, _CHECK, _PEERS = "gtm-links", "gtm-link-check", "gtm-link-peers"
+_SIDES = (names.ListenerName.EGRESS, names.ListenerName.PUBLIC, names.ListenerName.INGRESS)
 _LUA = "envoy.filters.http.lua"
 _RESULT = (
     "%REQ(x-gtm-check)%;%RESPONSE_FLAGS%;%UPSTREAM_PEER_URI_SAN%;"
@@ -77,20 +78,20 @@ class LinkCheckInserter:
 
     def __init__(self, node_id: str) -> None:
         self._node_id = node_id
-        self._inputs: tuple[object, object] = (None, None)
+        self._inputs: tuple[Resource | None, ...] = ()
         self._resources: tuple[Mapping[str, Resource], Mapping[str, Resource]] = ({}, {})
         self._source_clusters: Mapping[str, Resource] | None = None
         self._clusters: Mapping[str, Resource] = {}
 
     def apply(self, snapshot: XdsSnapshot) -> XdsSnapshot:
-        """An Envoy that has no callers or no trust bundle checks nothing."""
+        """An Envoy that has no listener or no trust bundle checks nothing."""
         listeners = snapshot.of(LISTENER)
-        egress, public = listeners.get(names.ListenerName.EGRESS), listeners.get(names.ListenerName.PUBLIC)
-        if not ((egress or public) and names.GATEWAY_TRUST in snapshot.of(SECRET)):
+        inputs = tuple(listeners.get(name) for name in _SIDES)
+        if not (any(inputs) and names.GATEWAY_TRUST in snapshot.of(SECRET)):
             return snapshot
         # Later stages skip a mapping that they have seen, so an endpoint update must not create new ones.
-        if (egress, public) != self._inputs:
-            self._inputs, self._source_clusters = (egress, public), None
+        if inputs != self._inputs:
+            self._inputs, self._source_clusters = inputs, None
             self._resources = _resources(
                 self._node_id, f"{control_socket_path(self._node_id, snapshot)}-links"
             )

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Atomic writes, change detection, text decoding and the allow-list HTTP client each exist once."""
+"""Atomic writes, change detection, text decoding and the network clients each exist once."""
 
 import ast
 import re
@@ -28,6 +28,15 @@ RENAME = r"\bos\.(replace|rename)\(|\b\w*(temp|tmp|staged)\w*\.(replace|rename)\
 def test_only_one_module_uses_the_primitive(pattern, owner):
     users = [source.module for source in modules() if re.search(pattern, source.text, re.MULTILINE)]
     assert users == [owner], f"use {owner} instead"
+
+
+def test_probes_have_one_tcp_client():
+    probers = ("gtm.monitor.", "gtm.takeover.", "gtm_agent.health.", "gtm_agent.gateways.")
+    pattern = r"\b(open_connection|create_connection|sock_connect|connect_ex)\("
+    users = [
+        each.module for each in modules() if each.module.startswith(probers) and re.search(pattern, each.text)
+    ]
+    assert users == ["gtm.monitor.checks.connection"]
 
 
 OTHER_READERS = {

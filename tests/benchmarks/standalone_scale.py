@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """CPU, memory and DNS throughput of one `gtm up` that checks 5,000 HTTPS targets every 10 s.
 
-    python -m tests.benchmarks.standalone_scale [--services 1000] [--seconds 40] [--rounds 8] [--close]
+    python -m tests.benchmarks.standalone_scale [--services 1000] [--seconds 40] [--rounds 8]
 
 Each service has five targets, which are loopback addresses of the server in `health_checks`. The control is a
 second `gtm up` with the same services and no checks. dnsperf alternates between the two. Each is paused while
@@ -161,7 +161,6 @@ def main():
     parser.add_argument("--seconds", type=float, default=40)
     parser.add_argument("--rounds", type=int, default=8)
     parser.add_argument("--tls13-only", action="store_true")
-    parser.add_argument("--close", action="store_true")
     options = parser.parse_args()
     resource.setrlimit(resource.RLIMIT_NOFILE, (resource.getrlimit(resource.RLIMIT_NOFILE)[1],) * 2)
     with tempfile.TemporaryDirectory() as directory, ExitStack() as stack:

@@ -40,7 +40,10 @@ async def replay(scenario, cluster):
             return ConnectResult.REFUSED
         return ConnectResult.UNKNOWN if state.hung else ConnectResult.ACCEPTED
 
-    ports = RefusedPorts(lambda _: _SERVERS, connect, lambda _: None, has_other_cluster=lambda _: True)
+    async def refuses_gateway(address, port):
+        return await connect(address, port) is ConnectResult.REFUSED
+
+    ports = RefusedPorts(lambda _: _SERVERS, connect, lambda _: None, refuses_gateway)
     task = asyncio.create_task(ports.run())
     for now_s in range(max(incident.end_s for incident in scenario.incidents) + 10):
         if now_s % _REPORT_INTERVAL_S == 0 and has_failures:
@@ -74,8 +77,8 @@ def test_a_port_with_a_listening_server_is_never_withheld():
     ("incident", "detections"),
     [
         (Incident("crash", 10, 300, "c1"), 1),
-        (Incident("crash", 10, 3600, "c1"), 2),
-        (Incident("crash", 10, 3 * 3600, "c1"), 4),
+        (Incident("crash", 10, 3600, "c1"), 1),
+        (Incident("crash", 10, 3 * 3600, "c1"), 1),
         (Incident("flapping", 10, 300, "c1", period_s=30), 5),
     ],
 )

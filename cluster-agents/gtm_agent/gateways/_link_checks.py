@@ -1,16 +1,28 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The gRPC service that hands out link checks to Envoys and takes their results (gtm.health.link_checks)."""
+"""The gRPC service that hands out link checks to Envoys and takes their results (gtm.health.link_checks).
+
+The same checks show whether a local port refuses a gateway's connections.
+"""
 
 import asyncio
+import itertools
 import math
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 
 import grpc
 import structlog
 
-from gtm.health.link_checks import LinkChecks, peer_names, peers_to_check
+from gtm.health.link_checks import (
+    POLL_INTERVAL_S,
+    TIMEOUT_S,
+    LinkCheck,
+    LinkChecks,
+    LinkFailure,
+    peer_names,
+    peers_to_check,
+)
 from gtm.identity.mtls.grpc_credentials import peer_spiffe_ids_from_grpc
 from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import ClusterName
@@ -22,11 +34,14 @@ from gtm.store.protocol import Store
 from gtm.store.ranges import read_entry
 from gtm.xds.link_checks import METHOD, SERVICE, CheckResult, parse_poll, poll_reply
 from gtm.xds.protocol.messages import NodeInfo, PeerIdentity
+from gtm_agent.gateways.replica_set import gateway_of
+from gtm_agent.settings import GatewaySettings
 
 _log = structlog.get_logger()
 
 _MISSING = ClusterProfile()
 _READ_PAUSE_S = 0.5
+_PORT_PROBE_WAIT_S = 3 * POLL_INTERVAL_S + TIMEOUT_S
 _PROFILE_AGE_S, _FAILING_PROFILE_AGE_S = 900.0, 30.0
 """When a profile is read again. A failing peer's new addresses must arrive before an incident opens."""
 
@@ -39,6 +54,7 @@ class LinkCheckService:
         cluster: ClusterName,
         authorize_node_id: Callable[[PeerIdentity, NodeInfo], str],
         monotonic_s: Callable[[], float] = time.monotonic,
+        gateways: Sequence[GatewaySettings] = (),
     ) -> None:
         self.get_world: Callable[[], World] = World
         """Set by the leader. A standby reports nothing, so it asks for no checks."""
@@ -50,6 +66,28 @@ class LinkCheckService:
         self._monotonic_s = monotonic_s
         self._checks = LinkChecks()
         self._logged: dict[ClusterName, str] = {}
+        self._without_callers = {each.name for each in gateways if not (each.egress or each.public)}
+        self._without_ingress = {each.name for each in gateways if not each.ingress}
+        self._port_probe_ids = itertools.count(time.time_ns())
+        """They are far above the IDs of link checks, and those of a previous process."""
+        self._unsent_port_probes: dict[int, LinkCheck] = {}
+        self._port_results: dict[int, asyncio.Queue[CheckResult]] = {}
+
+    async def is_refused(self, address: str, port: int) -> bool:
+        """Return True only if a gateway with an ingress listener has tried to connect, and was refused."""
+        probe_id = next(self._port_probe_ids)
+        target = f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+        self._unsent_port_probes[probe_id] = LinkCheck(probe_id, self._cluster, target, self._monotonic_s())
+        results = self._port_results[probe_id] = asyncio.Queue()
+        try:
+            async with asyncio.timeout(_PORT_PROBE_WAIT_S):
+                result = await results.get()
+        except TimeoutError:
+            return False
+        finally:
+            self._unsent_port_probes.pop(probe_id, None)
+            del self._port_results[probe_id]
+        return result.failure_of(self._cluster) is LinkFailure.REFUSED
 
     def failed_links(self) -> dict[ClusterName, str]:
         return self._checks.failed(self._monotonic_s())
@@ -115,14 +153,23 @@ class LinkCheckService:
         if result is not None:
             self._record(node_id, result)
             return b""
+        checks = [] if gateway_of(node_id) in self._without_callers else self._due_link_checks(node_id)
+        if gateway_of(node_id) not in self._without_ingress:
+            checks += self._unsent_port_probes.values()
+            self._unsent_port_probes.clear()
+        return poll_reply(checks)
+
+    def _due_link_checks(self, node_id: str) -> list[LinkCheck]:
         self._has_polls.set()
         world = self.get_world()
         peers = peers_to_check(world, self._cluster, {**world.profiles, **self._profiles})
         self._checks.set_peers(peers)
         self._logged = {peer: cause for peer, cause in self._logged.items() if peer in peers}
-        return poll_reply(self._checks.start_due(node_id, self._monotonic_s()))
+        return self._checks.start_due(node_id, self._monotonic_s())
 
     def _record(self, node_id: str, result: CheckResult) -> None:
+        if results := self._port_results.get(result.check_id):
+            results.put_nowait(result)
         check = self._checks.take_pending(result.check_id)
         if check is None or not result.is_conclusive:
             return

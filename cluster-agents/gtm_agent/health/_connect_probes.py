@@ -30,10 +30,14 @@ class ConnectResult(Enum):
 Connect = Callable[[str, int], Awaitable[ConnectResult]]
 
 
+def preferred(endpoints: Sequence[LocalEndpoint]) -> Sequence[LocalEndpoint]:
+    """Return the endpoints that Envoy selects."""
+    return [endpoint for endpoint in endpoints if endpoint.health is EndpointHealth.HEALTHY] or endpoints
+
+
 async def connect_to_any(connect: Connect, endpoints: Sequence[LocalEndpoint]) -> ConnectResult:
     """Try the endpoints that Envoy prefers, and stop at the first that does not refuse."""
-    healthy = [endpoint for endpoint in endpoints if endpoint.health is EndpointHealth.HEALTHY]
-    for endpoint in healthy or endpoints:
+    for endpoint in preferred(endpoints):
         await asyncio.sleep(_SPACING_S)
         if (result := await connect(endpoint.address, endpoint.port)) is not ConnectResult.REFUSED:
             return result

@@ -8,12 +8,12 @@ unhealthy would not do that, because panic mode still selects them.
 MariaDB bans a host that keeps connecting without logging in. The agent therefore probes only after a gateway
 has reported a failure, and does not complete the TCP handshake. Reports and the plan do not change.
 
-A firewall might refuse only the agent's connections, so the gateways must try a withheld port again. That
-trial fails callers if the server is still down, so trials become rare while another cluster can serve them.
+A firewall might refuse only the agent's connections, so a gateway regularly probes a withheld port
+too. The port is restored unless that probe is refused as well.
 """
 
 import asyncio
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -23,20 +23,14 @@ from gtm.model.ids import ServiceKey
 from gtm.runtime.retry import Backoff
 from gtm.xds.gateway.localize import LocalEndpoint
 from gtm.xds.resources.names import service_of
-from gtm_agent.health._connect_probes import MAX_PORTS, Connect, ConnectResult, connect_to_any
+from gtm_agent.health._connect_probes import MAX_PORTS, Connect, ConnectResult, connect_to_any, preferred
 
 _log = structlog.get_logger()
 
 REVIEW_INTERVAL_S = 600.0
-"""How often the agent decides whether the gateways should try a withheld port again."""
-MAX_WITHHELD_S = 3600.0
-"""The longest time between trials. It bounds how long a firewall can keep a working port closed."""
-_TRIAL_MEMORY_S = 3600.0
-"""A failure within this time after a trial began belongs to the same outage."""
+"""How often a gateway probes a withheld port. It bounds how long a firewall can keep a port closed."""
 _ROUND_S = 0.5
 _MIN_BACKOFF_S, _MAX_BACKOFF_S = 4.0, 30.0
-_REPORT_LINGER_S = 30.0
-"""A port that is restored only for a trial stays reported, so that its incident does not reopen."""
 
 _Sockets = frozenset[tuple[str, int]]
 
@@ -54,15 +48,14 @@ class RefusedPorts:
         endpoints_of: Callable[[str], Sequence[LocalEndpoint]],
         connect: Connect,
         on_change: Callable[[ServiceKey], None],
-        has_other_cluster: Callable[[ServiceKey], bool],
+        refuses_gateway: Callable[[str, int], Awaitable[bool]],
     ) -> None:
         self._endpoints_of, self._connect, self._on_change = endpoints_of, connect, on_change
-        self._has_other_cluster = has_other_cluster
+        self._refuses_gateway = refuses_gateway
         self._reported = asyncio.Queue[str]()
         self._withheld: dict[str, _Sockets] = {}
         """Has each port that is being probed. Its set is empty until the agent has confirmed the failure."""
         self._pauses: dict[str, _Pause] = {}
-        self._trial_started_s: dict[str, float] = {}
         self._backoff = Backoff(_MIN_BACKOFF_S, _MAX_BACKOFF_S, jitter_fraction=0)
 
     def record_failures(self, envoy_clusters: Iterable[str]) -> None:
@@ -70,9 +63,6 @@ class RefusedPorts:
         now_s = asyncio.get_running_loop().time()
         self._pauses = {
             name: pause for name, pause in self._pauses.items() if now_s < pause.until_s + _MAX_BACKOFF_S
-        }
-        self._trial_started_s = {
-            name: at_s for name, at_s in self._trial_started_s.items() if now_s < at_s + _TRIAL_MEMORY_S
         }
         for name in envoy_clusters:
             is_due = name not in self._withheld and now_s >= self._pauses.get(name, _Pause()).until_s
@@ -89,10 +79,7 @@ class RefusedPorts:
 
     def services(self) -> tuple[str, ...]:
         """Return the services that have a withheld port."""
-        now_s = asyncio.get_running_loop().time()
-        names = {name for name, sockets in self._withheld.items() if sockets}
-        names |= {name for name, at_s in self._trial_started_s.items() if now_s < at_s + _REPORT_LINGER_S}
-        return tuple(sorted({str(service_of(name)) for name in names}))
+        return tuple(sorted({str(service_of(name)) for name, sockets in self._withheld.items() if sockets}))
 
     async def run(self) -> None:
         async with asyncio.TaskGroup() as group:
@@ -101,22 +88,22 @@ class RefusedPorts:
 
     async def _probe(self, name: str) -> None:
         loop, service = asyncio.get_running_loop(), service_of(name)
-        max_reviews = round(MAX_WITHHELD_S / REVIEW_INTERVAL_S) if name in self._trial_started_s else 1
-        failed_sockets = _sockets_of(self._endpoints_of(name))
+        review = asyncio.create_task(self._until_a_gateway_may_connect(name))
         result = ConnectResult.UNKNOWN
         try:
-            for _ in range(max_reviews):
-                if (result := await self._withhold_until_review(name)) is not ConnectResult.REFUSED:
+            while not review.done():
+                endpoints = self._endpoints_of(name)
+                if (result := await connect_to_any(self._connect, endpoints)) is not ConnectResult.REFUSED:
                     break
-                # No gateway has tried a new endpoint, and callers without another cluster fail anyway.
-                if not self._withheld[name] <= failed_sockets or not self._has_other_cluster(service):
-                    break
+                if (sockets := _sockets_of(endpoints)) != self._withheld[name]:
+                    self._withheld[name] = sockets
+                    _log.warning("tcp_endpoints_withheld", envoy_cluster=name, reason="connect refused")
+                    self._on_change(service)
+                await asyncio.sleep(_ROUND_S)
         finally:
+            review.cancel()
             previous = self._pauses.pop(name, _Pause())
-            self._trial_started_s.pop(name, None)
             if self._withheld.pop(name):
-                if result is ConnectResult.REFUSED:
-                    self._trial_started_s[name] = loop.time()
                 _log.info("tcp_endpoints_restored", envoy_cluster=name)
                 self._on_change(service)
             elif result is ConnectResult.ACCEPTED:
@@ -126,20 +113,12 @@ class RefusedPorts:
                 # The server saw no connection, and a crash often follows an overload.
                 self._pauses[name] = previous._replace(until_s=loop.time() + _MIN_BACKOFF_S)
 
-    async def _withhold_until_review(self, name: str) -> ConnectResult:
-        """Withhold a port's endpoints until the next review, or until one of them does not refuse."""
-        loop = asyncio.get_running_loop()
-        review_s = loop.time() + REVIEW_INTERVAL_S
-        while loop.time() < review_s:
-            endpoints = self._endpoints_of(name)
-            if (result := await connect_to_any(self._connect, endpoints)) is not ConnectResult.REFUSED:
-                return result
-            if (sockets := _sockets_of(endpoints)) != self._withheld[name]:
-                self._withheld[name] = sockets
-                _log.warning("tcp_endpoints_withheld", envoy_cluster=name, reason="connect refused")
-                self._on_change(service_of(name))
-            await asyncio.sleep(_ROUND_S)
-        return ConnectResult.REFUSED
+    async def _until_a_gateway_may_connect(self, name: str) -> None:
+        while True:
+            await asyncio.sleep(REVIEW_INTERVAL_S)
+            sockets = _sockets_of(preferred(self._endpoints_of(name)))
+            if not all(await asyncio.gather(*(self._refuses_gateway(*socket) for socket in sockets))):
+                return
 
 
 def _sockets_of(endpoints: Iterable[LocalEndpoint]) -> _Sockets:

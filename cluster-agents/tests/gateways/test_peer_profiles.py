@@ -5,7 +5,7 @@ import asyncio
 
 from prometheus_client import CollectorRegistry
 
-from gtm.health.link_checks import LinkFailure
+from gtm.health.link_checks import LinkChecks, LinkFailure
 from gtm.model.report import ClusterProfile
 from gtm.model.vote import WitnessHeartbeat
 from gtm.monitor.witness.heartbeat_lease import HeartbeatLease
@@ -16,6 +16,7 @@ from gtm.store.protocol import Put
 from gtm.store.ranges import read_entry
 from gtm.xds.link_checks import parse_poll
 from gtm_agent.gateways import _link_checks
+from gtm_agent.settings import GatewaySettings
 from tests.support.gateway_world import Fleet, gateway
 
 
@@ -63,3 +64,25 @@ async def test_restarted_agent_repeats_its_predecessors_failed_links_for_a_limit
         reported.append(heartbeat.failed_links or {})
         now_s += 70
     assert reported == [{"us": "timeout"}, {"us": "timeout"}, {}]
+
+
+async def test_only_a_gateway_with_an_ingress_listener_probes_a_port(monkeypatch):
+    monkeypatch.setattr(_link_checks, "peer_spiffe_ids_from_grpc", lambda _: ())
+    gateways = [
+        GatewaySettings(name=name, address="192.0.2.9", **{name: 15443}) for name in ("egress", "ingress")
+    ]
+    service = _link_checks.LinkCheckService("eu", lambda _, node: node.id, lambda: 0.0, gateways)
+    fleet = Fleet(
+        domains={"eu": "eu.test", "us": "us.test"}, gateways={"us": (gateway("us-1", "192.0.2.1"),)}
+    )
+    service.get_world = fleet.world
+    is_refused = asyncio.create_task(service.is_refused("2001:db8::1", 5432))
+    await asyncio.sleep(0)
+    assert b"5432" not in await service._poll(b"egress", None)
+    service._checks = LinkChecks()  # The link is due again, but this gateway has no callers.
+    probe_id, _, target = (await service._poll(b"ingress", None)).decode().split()
+    assert target == "[2001:db8::1]:5432"
+    await service._poll(f"ingress\n{probe_id};UF;;Connection_refused".encode(), None)
+    assert await is_refused
+    monkeypatch.setattr(_link_checks, "_PORT_PROBE_WAIT_S", 0)
+    assert not await service.is_refused("2001:db8::1", 5432)  # No gateway polls.

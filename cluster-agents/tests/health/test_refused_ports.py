@@ -11,14 +11,10 @@ import pytest
 
 from gtm.model.ids import ServiceKey
 from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint
-from gtm.xds.gateway.unreachable_peers import has_healthy_peer
 from gtm.xds.resources.names import local_tcp_cluster
-from gtm.xds.snapshot import build_snapshot
 from gtm_agent.health._connect_probes import MAX_PORTS, ConnectResult, try_connect
 from gtm_agent.health._refused_ports import REVIEW_INTERVAL_S, RefusedPorts
-from tests.support.gateway_world import Fleet, gateway, route, service_document
 from tests.support.network import SKIP_REASON, own_network
-from tests.support.pki import cluster_trust_domain, make_pki
 from tests.support.virtual_time import in_virtual_time, pass_virtual_time
 
 DB = ServiceKey("shop", "db")
@@ -32,9 +28,10 @@ class Servers:
             LocalEndpoint(address=address, port=3306, target_by_service_port={3306: 3306, 80: 8080})
             for address in ("a", "b")
         ]
-        self.has_other_cluster = True
+        self.firewalled = set()
+        """The addresses that listen, but refuse the agent."""
         self.monitor = RefusedPorts(
-            lambda _: self.endpoints, self.connect, self.changes.append, lambda _: self.has_other_cluster
+            lambda _: self.endpoints, self.connect, self.changes.append, self.refuses_gateway
         )
         self.task = asyncio.create_task(self.monitor.run())
 
@@ -46,14 +43,9 @@ class Servers:
         self.monitor.record_failures([local_tcp_cluster(DB, 3306)])
         await pass_virtual_time(5)
 
-    async def minutes_until_trial(self):
-        """Report a gateway's failure, and wait until the gateways get the port back."""
-        await self.report()
-        for minutes in range(0, 2 * 24 * 60, 10):
-            if any(self.ports()):
-                return minutes
-            await pass_virtual_time(REVIEW_INTERVAL_S + 1)
-        return None
+    async def refuses_gateway(self, address, _port):
+        await asyncio.sleep(5)
+        return address not in self.listening | self.firewalled
 
     def ports(self, service=DB):
         return [endpoint.port for endpoint in self.monitor.apply(service, tuple(self.endpoints))]
@@ -92,8 +84,7 @@ async def test_a_service_is_reported_without_a_gap_until_its_server_returns():
     assert servers.monitor.services() == ()
     await servers.report()
     await pass_virtual_time(REVIEW_INTERVAL_S)
-    assert (servers.ports(), servers.monitor.services()) == ([3306, 3306], ("shop/db",))
-    await servers.report()
+    assert (servers.ports(), servers.monitor.services()) == ([0, 0], ("shop/db",))
     servers.listening.add("b")
     await pass_virtual_time(2)
     assert servers.monitor.services() == ()
@@ -111,9 +102,12 @@ async def test_an_unhealthy_endpoint_counts_only_if_none_is_healthy():
 
 
 @in_virtual_time
-async def test_endpoints_return_after_the_time_limit_and_when_the_task_ends():
+async def test_endpoints_return_if_only_the_agent_is_refused_and_when_the_task_ends():
     servers = Servers()
     await servers.report()
+    await pass_virtual_time(2 * REVIEW_INTERVAL_S + 20)
+    assert servers.changes == [DB]
+    servers.firewalled.add("b")
     await pass_virtual_time(REVIEW_INTERVAL_S)
     assert servers.ports() == [3306, 3306]
     await servers.report()
@@ -124,66 +118,11 @@ async def test_endpoints_return_after_the_time_limit_and_when_the_task_ends():
 
 
 @in_virtual_time
-async def test_trials_become_rare_during_a_long_outage_but_never_stop():
-    servers = Servers()
-    del servers.endpoints[1:]
-    assert [await servers.minutes_until_trial() for _ in range(3)] == [10, 60, 60]
-
-
-@in_virtual_time
-async def test_a_trial_is_not_delayed_once_callers_have_no_other_cluster():
-    servers = Servers()
-    await servers.minutes_until_trial()
-    await servers.report()
-    await pass_virtual_time(REVIEW_INTERVAL_S)
-    assert servers.ports() == [0, 0]
-    servers.has_other_cluster = False
-    assert [await servers.minutes_until_trial() for _ in range(3)] == [10, 10, 10]
-
-
-@in_virtual_time
-async def test_a_trial_is_not_delayed_for_an_endpoint_that_no_gateway_has_tried():
-    servers = Servers()
-    await servers.minutes_until_trial()
-    await servers.report()
-    servers.endpoints[1] = replace(servers.endpoints[1], address="c")
-    assert await servers.minutes_until_trial() == 10
-
-
-@in_virtual_time
-async def test_a_later_outage_starts_with_the_shortest_delay():
-    servers = Servers()
-    await servers.minutes_until_trial()
-    await pass_virtual_time(3600)  # Only the agent is refused, so no gateway reports a failure.
-    assert await servers.minutes_until_trial() == 10
-    await servers.report()
-    servers.listening.add("b")
-    await pass_virtual_time(1)
-    servers.listening.clear()
-    assert await servers.minutes_until_trial() == 10
-
-
-@in_virtual_time
 async def test_the_number_of_probed_ports_is_bounded():
     servers = Servers()
     servers.monitor.record_failures(local_tcp_cluster(DB, port) for port in range(1, 1000))
     await pass_virtual_time(5)
     assert len(servers.changes) == MAX_PORTS
-
-
-@pytest.mark.parametrize(("fallbacks", "expected"), [(["us"], True), ([], False)])
-def test_the_assignment_shows_whether_callers_have_another_cluster(tmp_path, fallbacks, expected):
-    fleet = Fleet(
-        domains={name: cluster_trust_domain(name) for name in ("eu", "us")},
-        bundles=make_pki(tmp_path, ["eu", "us"]).bundles(),
-        gateways={"eu": (gateway("eu-1", "127.0.0.1"),), "us": (gateway("us-1", "127.0.0.2"),)},
-        services=(service_document(str(DB), protocol="TCP", port=3306),),
-        exports={str(DB): ("eu", *fallbacks)},
-        routes={str(DB): (route("eu", {"eu": 100}, fallbacks),)},
-    )
-    assignment = build_snapshot(fleet.world(), fleet.plan(), "eu")
-    assert has_healthy_peer(assignment, DB) is expected
-    assert not has_healthy_peer(assignment, ServiceKey("shop", "other"))
 
 
 async def test_a_closed_port_is_refused_but_an_overloaded_server_is_not():

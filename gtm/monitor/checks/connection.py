@@ -10,8 +10,9 @@ import os
 import socket
 import ssl
 import struct
-from contextlib import suppress
+from contextlib import ExitStack, closing, suppress
 
+from gtm.model.syntax.ip_prefix import is_address
 from gtm.monitor.checks.target import CheckFailedError, LocalCheckError
 from gtm.monitor.checks.tls_chain import peer_certificates
 
@@ -183,6 +184,26 @@ class Connection:
         if self._is_reading:
             self._loop.remove_reader(self.socket.fileno())
             self._is_reading = False
+
+
+async def connect_to_host(host: str, port: int) -> Connection:
+    """Connect to the first address of a host that accepts. Raises OSError or LocalCheckError."""
+    addresses = [host]
+    if not is_address(host):
+        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
+        addresses = [str(entry[4][0]) for entry in found]
+    for address in addresses[:-1]:
+        with suppress(OSError, LocalCheckError):
+            return await _connect_to_address(address, port)
+    return await _connect_to_address(addresses[-1], port)
+
+
+async def _connect_to_address(address: str, port: int) -> Connection:
+    with ExitStack() as on_failure:
+        connection = on_failure.enter_context(closing(Connection(address, port)))
+        await connection.connect()
+        on_failure.pop_all()
+    return connection
 
 
 def _raise_if_certificate_required(tls: ssl.SSLObject, error: ssl.SSLError) -> None:

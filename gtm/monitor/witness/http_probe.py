@@ -5,16 +5,14 @@ Mutual TLS probes reuse their connection and verify the peer's SPIFFE ID on each
 get a new connection each time, with unverified TLS or plaintext. External load balancers get a TCP check.
 """
 
-import asyncio
-import socket
 import ssl
 import time
 from collections.abc import Awaitable, Callable
-from contextlib import ExitStack, closing, suppress
+from contextlib import closing, suppress
 from dataclasses import replace
 
 from gtm.model.syntax.ip_prefix import is_address
-from gtm.monitor.checks.connection import Connection
+from gtm.monitor.checks.connection import Connection, connect_to_host
 from gtm.monitor.checks.deadline import stall_meter
 from gtm.monitor.checks.http import encode_request, send_request
 from gtm.monitor.checks.http_response import ResponseReader
@@ -57,7 +55,7 @@ class ReadyConnection:
             with suppress(OSError, CheckFailedError):  # Only a new connection can fail a probe.
                 return await self._request(self._connection)
         self.close()
-        self._connection = connection = await _connect(self._address, self._port)
+        self._connection = connection = await connect_to_host(self._address, self._port)
         await connection.start_tls(self._context, self._server_name)
         self._opened_at = time.monotonic()
         return await self._request(connection)
@@ -116,7 +114,7 @@ class PublicProbe:
         return elapsed_s
 
     async def _probe_once(self, context: ssl.SSLContext | None) -> float:
-        with closing(await _connect(self._address, self._port)) as connection:
+        with closing(await connect_to_host(self._address, self._port)) as connection:
             server_name = None if is_address(self._address) else self._address
             tls = await connection.start_tls(context, server_name) if context else None
             if self.on_chain:
@@ -146,28 +144,8 @@ class LoadBalancerTcpProbe:
 
     async def _probe(self) -> float:
         started_at = time.monotonic()
-        with closing(await _connect(self._address, self._port.number)):
+        with closing(await connect_to_host(self._address, self._port.number)):
             return time.monotonic() - started_at
-
-
-async def _connect(host: str, port: int) -> Connection:
-    """Return a connection to the first address of a host that accepts one. Raises OSError."""
-    addresses = [host]
-    if not is_address(host):
-        found = await asyncio.get_running_loop().getaddrinfo(host, port, type=socket.SOCK_STREAM)
-        addresses = [str(entry[4][0]) for entry in found]
-    for address in addresses[:-1]:
-        with suppress(OSError):
-            return await _connect_to_address(address, port)
-    return await _connect_to_address(addresses[-1], port)
-
-
-async def _connect_to_address(address: str, port: int) -> Connection:
-    with ExitStack() as on_failure:
-        connection = on_failure.enter_context(closing(Connection(address, port)))
-        await connection.connect()
-        on_failure.pop_all()
-    return connection
 
 
 async def _request_readiness(connection: Connection, host_header: str) -> tuple[float, ResponseReader]:

@@ -12,12 +12,11 @@ from envoy.config.core.v3.health_check_pb2 import DEGRADED, HEALTHY, UNKNOWN
 from envoy.config.endpoint.v3.endpoint_components_pb2 import LocalityLbEndpoints
 from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
 
-from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.ids import ClusterName
 from gtm.xds.gateway.localize import LocalizedAssignment
-from gtm.xds.resource import ENDPOINT, Resource, XdsSnapshot, make_resource
+from gtm.xds.resource import ENDPOINT, Resource, make_resource
 from gtm.xds.resources.cluster.endpoints import GatewayAddress, endpoint_address
 from gtm.xds.resources.listener.internal import peer_label_of
-from gtm.xds.resources.names import egress_service
 
 PeerGateways = Mapping[ClusterName, frozenset[GatewayAddress]]
 
@@ -29,18 +28,6 @@ def first_priority_peers(load_assignment: Resource) -> PeerGateways:
         for group in ClusterLoadAssignment.FromString(load_assignment.body).endpoints
         if group.priority == 0 and group.lb_endpoints
     }
-
-
-def has_healthy_peer(assignment: XdsSnapshot, service: ServiceKey) -> bool:
-    """Return whether a manager's assignment has a healthy peer for each port and subset of a service."""
-    load_assignments = [
-        ClusterLoadAssignment.FromString(resource.body)
-        for name, resource in assignment.of(ENDPOINT).items()
-        if egress_service(name) == service
-    ]
-    return bool(load_assignments) and all(
-        any(map(_has_healthy_endpoint, message.endpoints)) for message in load_assignments
-    )
 
 
 def avoid_unreachable_peers(

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Real gateways check each other without traffic. Each failure opens an incident until its repair."""
 
+import socket
 import time
 from dataclasses import replace
 
@@ -104,3 +105,11 @@ async def test_closed_and_silent_ports_open_incidents_until_one_gateway_responds
         links.gateways += (links.us.gateway,)
         await links.expect()
         await links.eu.envoy.kill()
+
+
+async def test_a_gateway_probes_a_local_port_for_its_agent(links):
+    with socket.socket() as server:
+        server.bind(("127.0.0.1", 0))
+        assert await links.service.is_refused(*server.getsockname())
+        server.listen()
+        assert not await links.service.is_refused(*server.getsockname())
