@@ -2,6 +2,7 @@
 """The TCP and TLS client of all health checks and probes.
 
 An asyncio transport costs more CPU and memory per connection, and cannot resume a TLS session.
+Each flight of TLS records leaves in one write, so the socket needs no TCP_NODELAY.
 """
 
 import asyncio
@@ -57,7 +58,6 @@ class Connection:
 
     async def connect(self) -> None:
         """Complete the TCP handshake."""
-        self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
         code = self.socket.connect_ex(self._peer)
         if code == errno.ENETUNREACH and self.socket.family == socket.AF_INET6:
             raise LocalCheckError("no IPv6 route")
