@@ -61,6 +61,7 @@ class Member:
 
     name: str
     peer_host: str
+    is_learner: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -44,7 +44,7 @@ async def etcd_members_of(manager: Manager) -> EtcdMembers | None:
     listed = None
     if manager.connected:
         with suppress(StoreUnavailable):
-            listed = [member.name for member in await manager.store.members()]
+            listed = [member.name for member in await manager.store.members() if not member.is_learner]
     return EtcdMembers(probed=quorum_facts_of(manager).etcd_members, listed=listed)
 
 

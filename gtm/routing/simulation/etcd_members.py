@@ -16,7 +16,7 @@ class EtcdMembers:
     probed: Sequence[MemberHealth]
     """The members for which the process has an endpoint."""
     listed: Sequence[str] | None
-    """The names of all members, or None if etcd did not supply them."""
+    """The names of all voting members, or None if etcd did not supply them."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -51,11 +51,9 @@ def etcd_without_sites(
     if not current or not members.listed:
         return EtcdAfterLoss(problem=(Readiness.UNKNOWN, "the state of etcd's members is unknown"))
     site_of = _sites_by_member_name(world, site_by_cluster)
-    learners = {member.name for member in members.probed if member.is_learner}
-    voters = [name for name in members.listed if name not in learners]
-    elsewhere = [name for name in voters if site_of.get(name) not in lost_sites]
+    elsewhere = [name for name in members.listed if site_of.get(name) not in lost_sites]
     if survivors := [name for name in elsewhere if name in current and name in site_of]:
-        if 2 * len(survivors) > len(voters):
+        if 2 * len(survivors) > len(members.listed):
             return EtcdAfterLoss()
         # A takeover forces the other sites down, so a tie-breaker is the last choice.
         serving_sites = set(site_by_cluster.values())

@@ -127,13 +127,13 @@ class MemberMonitor:
             member.ID: _ListedMember(
                 member.name or f"{member.ID:x}",
                 frozenset(urlsplit(url).netloc for url in member.clientURLs),
-                _is_learner(member),
+                is_learner(member),
             )
             for member in response.members
         }
 
 
-def _is_learner(member: Message) -> bool:
+def is_learner(member: Message) -> bool:
     unknown = UnknownFieldSet(member)
     return any(unknown[index].field_number == _IS_LEARNER for index in range(len(unknown)))
 

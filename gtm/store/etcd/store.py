@@ -24,6 +24,7 @@ from gtm.runtime.waiting import wait_for_event
 from gtm.store.etcd.channel import EtcdChannelPool, EtcdClientConfig, TlsFiles
 from gtm.store.etcd.error_codes import Compacted, LeaseGone, OutcomeUnknown
 from gtm.store.etcd.history_check import EtcdResponseHeader
+from gtm.store.etcd.member_health import is_learner
 from gtm.store.etcd.pagination import prefix_range, read_pages, subtract_ranges
 from gtm.store.etcd.watch import WatchBroken, WatchStalled, watch
 from gtm.store.keys import EPOCH
@@ -201,7 +202,7 @@ class EtcdStore:
     async def members(self) -> tuple[Member, ...]:
         response = await self._pool.request("MemberList", etcdrpc.MemberListRequest(), is_idempotent=True)
         members = [
-            Member(member.name, urlsplit(next(iter(member.peerURLs), "")).hostname or "")
+            Member(member.name, urlsplit(next(iter(member.peerURLs), "")).hostname or "", is_learner(member))
             for member in response.members
         ]
         return tuple(sorted(members, key=lambda member: member.name))

@@ -2,6 +2,7 @@
 """What a surviving manager shows and sends while etcd loses a member, and then its quorum."""
 
 from contextlib import AsyncExitStack
+from types import SimpleNamespace
 
 import pytest
 from aiohttp import web
@@ -10,6 +11,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.cli.commands.inspect.status import _print_status, _print_witnesses
 from gtm.cli.watch import witness_lines
+from gtm.control.views.outage import etcd_members_of
 from gtm.model.document import GlobalService, Witness
 from gtm.model.errors import StoreUnavailable
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
@@ -134,3 +136,14 @@ async def test_members_are_probed_when_frozen_removed_or_known_by_another_addres
         etcd.members[0].stop()
         etcd.members[1].stop()
         await until_members(etcd.endpoints, {"m0": silent, "m1": silent, "m2": leaderless})
+
+
+async def test_a_learner_without_an_endpoint_does_not_count_towards_the_quorum():
+    async with AsyncExitStack() as stack:
+        etcd = await stack.enter_async_context(EtcdCluster())
+        await etcd.ctl("member", "add", "new", "--learner", f"--peer-urls=http://127.0.0.1:{free_port()}")
+        store = EtcdStore(EtcdClientConfig(etcd.endpoints), CollectorRegistry())
+        stack.push_async_callback(store.close)
+        assert len(await store.members()) == 2
+        members = await etcd_members_of(SimpleNamespace(connected=True, store=store))
+        assert members.listed == ["m0"]

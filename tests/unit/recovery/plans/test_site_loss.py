@@ -22,7 +22,9 @@ def member(name, *, has_leader=True, **fields):
 
 def etcd(*members, unprobed=()):
     probed = [member(each) if isinstance(each, str) else each for each in members]
-    return EtcdMembers(probed=probed, listed=[*(each.name for each in probed), *unprobed])
+    return EtcdMembers(
+        probed=probed, listed=[*(each.name for each in probed if not each.is_learner), *unprobed]
+    )
 
 
 def answer(world, site, members=None, observer=ANY_OBSERVER):
