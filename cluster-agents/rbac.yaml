@@ -85,7 +85,11 @@ metadata:
 rules:
   # Hosts of exported routes of the Gateway API, only with `hosts: [gateway]`.
   - apiGroups: [gateway.networking.k8s.io]
-    resources: [gateways, httproutes, grpcroutes, tlsroutes]
+    resources: [gateways, listenersets, httproutes, grpcroutes, tlsroutes]
+    verbs: [list, watch]
+  # The experimental form of ListenerSets, only with `hosts: [gateway]`.
+  - apiGroups: [gateway.networking.x-k8s.io]
+    resources: [xlistenersets]
     verbs: [list, watch]
 ---
 # For `drills.allow` in agent.yaml. Bind it in all namespaces for kill-backend, or the gateways' for kill-gateway.

@@ -42,6 +42,7 @@ from gtm.incidents.request_failures import (
 from gtm.incidents.resources import findings_in_effect, resource_incidents, unknown_cluster_incidents
 from gtm.incidents.rollouts import rollout_incidents
 from gtm.incidents.rotation import ramp_up_activity, rotation_incidents
+from gtm.incidents.route_parents import unresolved_parent_incidents
 from gtm.incidents.services import down_incidents, min_validity_incidents
 from gtm.incidents.single_active import single_active_incidents, switchover_activity
 from gtm.incidents.takeover import takeover_incidents
@@ -119,6 +120,7 @@ def compute_incidents(
         *takeover_conflict_incidents(world),
         *stored(target_incidents(world, plan)),
         *stored(refused_port_incidents(world, plan)),
+        *stored(unresolved_parent_incidents(world)),
         *stored(rollout_incidents(world)),
         *stored(undo_incidents(world, plan, process_facts.recent_changes)),
         *stored(recovery_incidents(world, Observer(process_facts.process_name, process_facts.unix_time_s))),

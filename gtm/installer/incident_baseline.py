@@ -18,6 +18,7 @@ _UNRELATED_KINDS = frozenset(
         "min-validity-failing",
         "port-closed",
         "port-refused",
+        "route-parent-unresolved",
         "server-certificate-expiring",
         "service-missing",
         "version-too-old",

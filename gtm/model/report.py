@@ -202,6 +202,15 @@ class HostSuccessor(msgspec.Struct, frozen=True, order=True):
     """The namespace that is to own it."""
 
 
+class UnresolvedParent(msgspec.Struct, frozen=True, order=True):
+    """A host that stays at its previous Gateway, because the agent cannot resolve its route's parent."""
+
+    host: str
+    """The host."""
+    parent: str
+    """The parent's kind, namespace and name."""
+
+
 class Exposure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """How clients reach a service at the cluster's own ingress controllers."""
 
@@ -221,6 +230,8 @@ class Exposure(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     `ready_http_hosts` promises `/`."""
     successors: tuple[HostSuccessor, ...] = ()
     """From the annotation `gtm.internal/successor`, sorted."""
+    unresolved_parents: tuple[UnresolvedParent, ...] = ()
+    """The hosts that stay at their previous Gateways, sorted."""
 
 
 class ServiceReport(msgspec.Struct, frozen=True, kw_only=True):

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The fields of Ingresses (networking.k8s.io/v1), Gateways and routes (gateway.networking.k8s.io/v1) that the
-agent reads.
+"""The fields of Ingresses (networking.k8s.io/v1), and of Gateways, ListenerSets and routes
+(gateway.networking.k8s.io/v1), that the agent reads.
 """
 
 import msgspec
@@ -102,8 +102,19 @@ class KubeGatewayListener(msgspec.Struct, frozen=True, gc=False):
     hostname: str | None = None
 
 
-class KubeGatewaySpec(msgspec.Struct, frozen=True):
+class _ListenerNamespaces(msgspec.Struct, frozen=True, gc=False):
+    """`allowedListeners.namespaces`. `from` is All, Same, Selector or None."""
+
+    source: str = msgspec.field(default="None", name="from")
+
+
+class _AllowedListeners(msgspec.Struct, frozen=True, gc=False):
+    namespaces: _ListenerNamespaces = _ListenerNamespaces()
+
+
+class KubeGatewaySpec(msgspec.Struct, frozen=True, rename="camel"):
     listeners: tuple[KubeGatewayListener, ...] = ()
+    allowed_listeners: _AllowedListeners = _AllowedListeners()
 
 
 class KubeGatewayAddress(msgspec.Struct, frozen=True, gc=False):
@@ -125,13 +136,29 @@ class KubeGateway(KubernetesObject, frozen=True, rename="camel"):
 
 
 class ParentRef(msgspec.Struct, frozen=True, rename="camel", gc=False):
-    """The parent of a route. The default kind is Gateway."""
+    """The parent of a route or a ListenerSet. The default kind is Gateway."""
 
     name: str = ""
     namespace: str | None = None
     kind: str = "Gateway"
     section_name: str | None = None
     port: int | None = None
+
+
+class _ListenerSetSpec(msgspec.Struct, frozen=True, rename="camel"):
+    parent_ref: ParentRef = ParentRef()
+    listeners: tuple[KubeGatewayListener, ...] = ()
+
+
+class _ListenerSetStatus(msgspec.Struct, frozen=True):
+    conditions: tuple[KubeStatusCondition, ...] | None = None
+
+
+class KubeListenerSet(KubernetesObject, frozen=True, rename="camel"):
+    """gateway.networking.k8s.io ListenerSet, or gateway.networking.x-k8s.io XListenerSet."""
+
+    spec: _ListenerSetSpec = _ListenerSetSpec()
+    status: _ListenerSetStatus = _ListenerSetStatus()
 
 
 class BackendRef(msgspec.Struct, frozen=True, gc=False):

@@ -143,6 +143,9 @@ def _with_hosts(report: ServiceReport, hosts: set[str]) -> ServiceReport:
         ready_http_hosts=tuple(entry for entry in report.exposure.ready_http_hosts if entry.host in hosts),
         path_only_hosts=tuple(entry for entry in report.exposure.path_only_hosts if entry.host in hosts),
         successors=tuple(entry for entry in report.exposure.successors if entry.host in hosts),
+        unresolved_parents=tuple(
+            entry for entry in report.exposure.unresolved_parents if entry.host in hosts
+        ),
         host_groups=groups,
         backends=tuple(backend for backend in report.exposure.backends if backend.name in names),
     )
@@ -207,6 +210,9 @@ def _merge(all_reports: Sequence[ServiceReport]) -> ServiceReport:
             ready_http_hosts=tuple(sorted(http_hosts, key=astuple)),
             path_only_hosts=tuple(sorted(path_only_hosts, key=astuple)),
             successors=tuple(sorted({entry for exposure in exposures for entry in exposure.successors})),
+            unresolved_parents=tuple(
+                sorted({entry for each in exposures for entry in each.unresolved_parents})
+            ),
             host_groups=tuple(group for exposure in exposures for group in exposure.host_groups),
             backends=tuple(backends[name] for name in sorted(backends)),
         ),

@@ -199,7 +199,10 @@ class Diagnoser:
         if self._world.clusters()[cluster].spec.ingress_check == "TCP":
             cause = "its ingressCheck is TCP"
         elif not (isinstance(exposure, Exposure) and (exposure.ready_http_hosts or exposure.path_only_hosts)):
-            cause = "gtm can request no host there, as with an ExternalName backend"
+            cause = (
+                "gtm can request no host there, as with an ExternalName backend "
+                "or the annotation gtm.internal/ingress-check"
+            )
         elif any(
             each.cluster == cluster and each.reply and each.reply.is_rejection
             for each in stored_ports({}, votes)

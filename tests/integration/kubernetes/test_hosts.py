@@ -172,6 +172,38 @@ async def test_kinds_that_are_not_installed_are_taken_up_when_they_come(cluster:
         assert service.exposed_hosts.hosts == (HOST,)
 
 
+async def test_a_route_on_a_listener_set_has_the_addresses_of_its_gateway(cluster: Cluster) -> None:
+    kinds = ("Gateway", "ListenerSet", "HTTPRoute")
+    await cluster.plane.apply(*map(definition, kinds))
+    crds = [f"crd/{kind.lower()}s.{GROUP}" for kind in kinds]
+    await cluster.plane.kubectl("wait", "--for=condition=Established", *crds)
+    specs = (
+        {"gatewayClassName": "any", "listeners": [], "allowedListeners": {"namespaces": {"from": "Same"}}},
+        {"parentRef": {"name": "sets"}, "listeners": [{"name": "web", "port": 443, "protocol": "HTTPS"}]},
+        {
+            "parentRefs": [{"group": GROUP, "kind": "ListenerSet", "name": "sets"}],
+            "hostnames": ["sets.example.org"],
+            "rules": [{"backendRefs": [{"name": "web", "port": 80}]}],
+        },
+    )
+    metadata = {"name": "sets", "namespace": "shop", "labels": LABELS}
+    await cluster.plane.apply(
+        *(
+            {"apiVersion": f"{GROUP}/v1", "kind": kind, "metadata": metadata, "spec": spec}
+            for kind, spec in zip(kinds, specs, strict=True)
+        )
+    )
+    try:
+        await cluster.patch(f"{GATEWAY_API}/gateways/sets/status", {"status": {"addresses": [{"value": EU}]}})
+        async with following(cluster, "gateway") as history:
+            await until(lambda: bool(history))
+            service = last(history[:1], "sets")
+            assert service
+            assert service.load_balancers == (LoadBalancerAddress(EU, 443),)
+    finally:
+        await cluster.delete(f"{GATEWAY_API}/httproutes/sets")
+
+
 async def make_load_balancer(cluster: Cluster, name: str) -> None:
     """Create an exported, pending LoadBalancer Service for the pods of `web`."""
     ports = [

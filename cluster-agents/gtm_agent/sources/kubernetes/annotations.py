@@ -35,6 +35,8 @@ SIGNALS = "gtm.internal/signals"
 """Prometheus queries for the request rate, errors and latency, as `signals` in `services.yaml`."""
 ADDRESS = "gtm.internal/address"
 """Comma-separated IP addresses or host names that replace the status of a Service, Ingress or Gateway."""
+INGRESS_CHECK = "gtm.internal/ingress-check"
+"""`TCP` exempts the hosts of an Ingress or HTTPRoute from the default HTTP check. The default is `HTTP`."""
 _MAX_TEXT = {PROBE: 1000, HEALTH_CHECK: 100_000, SIGNALS: 10_000, ADDRESS: 1000}
 _AnnotationModelT = TypeVar("_AnnotationModelT", bound=BaseModel)
 _PROTOCOLS = {
@@ -133,6 +135,15 @@ def read_probe(kube_object: KubernetesObject, last_valid: ProbeSpec | None) -> t
         without_probe = "pod readiness is used instead, unless the service is single-active"
         effect = "the last good version stays in effect" if last_valid else without_probe
         return last_valid, f"annotation {name}: {error}; {effect}"
+
+
+def read_http_exemption(kube_object: KubernetesObject, *, was_exempt: bool) -> tuple[bool, str]:
+    """Return whether witnesses must not request an object's hosts, and the annotation's error."""
+    value = _annotation(kube_object, INGRESS_CHECK).strip()
+    if value.upper() in {"", "HTTP", "TCP"}:
+        return value.upper() == "TCP", ""
+    used = "TCP" if was_exempt else "HTTP"
+    return was_exempt, f"annotation {INGRESS_CHECK}: {value[:70]!r} must be HTTP or TCP; {used} is used"
 
 
 def read_signals(

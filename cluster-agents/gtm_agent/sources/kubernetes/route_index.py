@@ -19,16 +19,18 @@ from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.document_base import LABEL
 from gtm.model.hosts.ownership import SUCCESSOR
 from gtm.model.ids import ServiceKey
-from gtm.model.report import BackendPath, Exposure, HostSuccessor, ServicePort
+from gtm.model.report import BackendPath, Exposure, HostSuccessor, ServicePort, UnresolvedParent
 from gtm_agent.kubernetes.events import KubeEventSubject
-from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
+from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeListenerSet, KubeRoute
 from gtm_agent.services import HostRoute, LoadBalancerAddress, ProbeSpec, RequestPath
 from gtm_agent.signal_settings import SignalQueries
 from gtm_agent.sources.kubernetes._released_addresses import ReleasedAddresses
+from gtm_agent.sources.kubernetes._route_parents import ParentKey, RouteParents, resolve_parents
 from gtm_agent.sources.kubernetes.annotations import (
     ADDRESS,
     address_errors,
     has_address_annotation,
+    read_http_exemption,
     read_probe,
     read_signals,
 )
@@ -37,7 +39,6 @@ from gtm_agent.sources.kubernetes.route_parser import (
     HTTPS,
     BackendServiceRef,
     RouteHostsAndBackends,
-    parents_of,
     read_ingress,
     read_route,
     redirect_hosts,
@@ -72,6 +73,8 @@ class _RouteIndexEntry:
     address_annotation_errors: tuple[ObjectError, ...] = ()
     signal_queries: SignalQueries | None = None
     successor: str = ""
+    is_exempt_from_http_check: bool = False
+    unresolved_parents: tuple[str, ...] = ()
 
     def is_exported(self, has_service_export: bool) -> bool:
         """Return whether the object is exported. A label overrides a ServiceExport."""
@@ -92,7 +95,7 @@ class GlobalServiceHosts:
 
 
 class RouteIndex:
-    """An index of Ingresses, Gateways and routes. The `update_…` methods apply changes.
+    """An index of Ingresses, Gateways, ListenerSets and routes. The `update_…` methods apply changes.
 
     `service_exports` is a live view of the cluster's ServiceExports.
     """
@@ -114,7 +117,9 @@ class RouteIndex:
         """By namespace and host."""
         self._gateways: dict[ServiceKey, KubeGateway] = {}
         self._gateway_errors: dict[ServiceKey, tuple[ObjectError, ...]] = {}
+        self._listener_sets: dict[ParentKey, KubeListenerSet] = {}
         self._routes: dict[RouteObjectKey, KubeRoute] = {}
+        self._parents: dict[RouteObjectKey, RouteParents] = {}
         self._entries: dict[RouteObjectKey, _RouteIndexEntry] = {}
         self._entries_by_service: dict[ServiceKey, dict[RouteObjectKey, _RouteIndexEntry]] = {}
         self._services_by_backend: dict[ServiceKey, dict[RouteObjectKey, ServiceKey]] = {}
@@ -128,9 +133,9 @@ class RouteIndex:
 
     def update_gateways(self, changes: Iterable[ObjectChange[KubeGateway]]) -> None:
         """Apply Gateway changes and parse the attached routes again."""
-        changed = set()
+        changed: set[ParentKey] = set()
         for change in changes:
-            changed.add(change.key)
+            changed.add(("Gateway", change.key))
             before = self._gateways.pop(change.key, None)
             self._gateway_errors.pop(change.key, None)
             if (gateway := change.object) is None:
@@ -139,8 +144,21 @@ class RouteIndex:
                 self._gateway_errors[change.key] = errors
                 gateway = _with_address_annotation_of(before, gateway) if before else gateway
             self._gateways[change.key] = gateway
+        self._read_routes_of(changed)
+
+    def update_listener_sets(self, kind: str, changes: Iterable[ObjectChange[KubeListenerSet]]) -> None:
+        changed: set[ParentKey] = set()
+        for change in changes:
+            changed.add((kind, change.key))
+            if change.object is None:
+                self._listener_sets.pop((kind, change.key), None)
+            else:
+                self._listener_sets[kind, change.key] = change.object
+        self._read_routes_of(changed)
+
+    def _read_routes_of(self, changed: set[ParentKey]) -> None:
         for object_key, route in self._routes.items():
-            if not changed.isdisjoint(parents_of(route)):
+            if self._parents[object_key].involves(changed):
                 self._read_route(object_key, route)
 
     def update_routes(self, object_kind: str, changes: Iterable[ObjectChange[KubeRoute]]) -> None:
@@ -148,6 +166,7 @@ class RouteIndex:
             object_key = (object_kind, change.key)
             if change.object is None:
                 self._routes.pop(object_key, None)
+                self._parents.pop(object_key, None)
                 self._put(object_key, None, None, None)
             else:
                 self._routes[object_key] = change.object
@@ -219,11 +238,18 @@ class RouteIndex:
             for route in routes
             if entry.successor
         }
+        unresolved = {
+            UnresolvedParent(route.host, parent)
+            for entry, routes in served
+            for parent in entry.unresolved_parents
+            for route in routes
+        }
         return GlobalServiceHosts(
             exposed_hosts=Exposure(
                 since=entries[0].creation_timestamp,
                 hosts=tuple(sorted({route.host for route in host_routes})),
                 successors=tuple(sorted(successors)),
+                unresolved_parents=tuple(sorted(unresolved)),
             ),
             load_balancers=tuple(
                 sorted({balancer for route in host_routes for balancer in route.load_balancers})
@@ -263,11 +289,11 @@ class RouteIndex:
             return
         has_pods = bool(self._pod_backends(parsed.backends))
         namespace = entry.global_service.namespace
-        is_http = object_kind in {"Ingress", "HTTPRoute"}
         for host in parsed.hosts:
             # An object without pods is always healthy, so it must not compete with one that can fail.
             if not has_pods and self._is_served_by_pods(namespace, host):
                 continue
+            is_checked = object_kind in {"Ingress", "HTTPRoute"} and not self._is_exempt(namespace, host)
             backends = parsed.backends_by_host.get(host, parsed.backends)
             pod_backends = self._pod_backends(backends)
             names = tuple(str(backend.service) for backend in pod_backends)
@@ -284,15 +310,23 @@ class RouteIndex:
                 tls_load_balancers=addresses.tls_load_balancers,
                 backing_services=names,
                 # A check through an ExternalName would keep an application from scaling to zero with KEDA.
-                allows_http_checks=is_http
+                allows_http_checks=is_checked
                 and pod_backends == backends
                 and self._can_request_root(namespace, host),
                 paths=tuple(sorted(paths)),
                 optional_services=frozenset(names).difference(
                     str(backend.service) for backend in parsed.required_backends(host)
                 ),
-                request_paths=self._request_paths(namespace, host, parsed) if is_http else (),
+                request_paths=self._request_paths(namespace, host, parsed) if is_checked else (),
             )
+
+    def _is_exempt(self, namespace: str, host: str) -> bool:
+        """One annotated object is enough, because the path that a check requests may be routed by any."""
+        return any(
+            entry.is_exempt_from_http_check
+            and entry.is_exported(entry.global_service in self._service_exports)
+            for entry in self._entries_by_host[namespace, host].values()
+        )
 
     def _can_request_root(self, namespace: str, host: str) -> bool:
         """Return whether the response to `GET /` would tell the truth about the ingress.
@@ -379,15 +413,20 @@ class RouteIndex:
         return next((KubeEventSubject(kind, name, entry.object_uid) for (kind, name), entry in invalid), None)
 
     def _read_route(self, object_key: RouteObjectKey, route: KubeRoute) -> None:
-        labels = {parent: _export_label(self._gateways.get(parent)) for parent in parents_of(route)}
+        previous = self._parents.get(object_key, RouteParents())
+        self._parents[object_key] = parents = resolve_parents(
+            route, self._gateways, self._listener_sets, previous
+        )
+        labels = {each.gateway: _export_label(self._gateways[each.gateway]) for each in parents.attachments}
         is_gateway_exported = any(labels.values())
         needs_exported_parent = is_gateway_exported and _export_label(route) is None
         gateways = {
             parent: self._gateways[parent]
             for parent, label in labels.items()
-            if parent in self._gateways and (label or (label is None and not needs_exported_parent))
+            if label or (label is None and not needs_exported_parent)
         }
-        parsed = read_route(route, gateways)
+        used = [each for each in parents.attachments if each.gateway in gateways]
+        parsed = read_route(route, [(gateways[each.gateway], each.listeners) for each in used])
         if not parsed.hosts and False in labels.values():
             parsed = replace(parsed, errors=(*parsed.errors, f'its Gateway has the label {EXPORT}: "false"'))
         if needs_exported_parent and redirect_hosts(route) == {""}:
@@ -429,8 +468,11 @@ class RouteIndex:
         own_label = _export_label(kube_object)
         export_label = gateway_export_label if own_label is None else own_label
         after = _build_entry(object_key, kube_object, parsed_route, before, export_label)
+        blocking = self._parents.get(object_key, RouteParents()).blocking
         self._entries[object_key] = after = replace(
-            after, address_annotation_errors=address_annotation_errors
+            after,
+            address_annotation_errors=address_annotation_errors,
+            unresolved_parents=tuple(f"{kind} {key}" for kind, key in sorted(blocking)),
         )
         self._entries_by_service.setdefault(after.global_service, {})[object_key] = after
         self._changed_services.add(after.global_service)
@@ -501,7 +543,11 @@ def _build_entry(
     if successor and not re.match(LABEL, successor):
         errors.append(f"annotation {SUCCESSOR}: {successor[:70]!r} must be the name of a namespace")
         successor = ""
+    is_exempt, exemption_error = read_http_exemption(
+        kube_object, was_exempt=previous_entry is not None and previous_entry.is_exempt_from_http_check
+    )
     return _RouteIndexEntry(
+        is_exempt_from_http_check=is_exempt,
         successor=successor,
         global_service=ServiceKey(key.namespace, name),
         object_uid=kube_object.metadata.uid,
@@ -511,5 +557,5 @@ def _build_entry(
         signal_queries=signals,
         export_label_value=export_label_value,
         is_own_export_label_true=_export_label(kube_object) is True,
-        errors=(*errors, *filter(None, (error, signals_error))),
+        errors=(*errors, *filter(None, (error, signals_error, exemption_error))),
     )

@@ -15,7 +15,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import chain
 
-from gtm.model.document.gateway_api.http_route import CONTROLLER_NAME
 from gtm.model.document_base import HOST
 from gtm.model.ids import ServiceKey
 from gtm_agent.kubernetes.ingress_types import (
@@ -25,7 +24,6 @@ from gtm_agent.kubernetes.ingress_types import (
     KubeGateway,
     KubeGatewayListener,
     KubeRoute,
-    ParentRef,
     RouteMatch,
 )
 from gtm_agent.services import LoadBalancerAddress
@@ -40,7 +38,6 @@ _ACME_CHALLENGES = "/.well-known/acme-challenge"
 _MAX_PATH_LENGTH = 100
 _PATH_AND_ANY_REST = re.compile(r"\^?(/[\w/.~-]{1,100}?)(?:\(/\|\$\))?(?:\??\(\.\*\)|\.\*|\*)?\$?", re.ASCII)
 """A plain path, which may end in a pattern for any rest, as in `/v1/*` or `/v1(/|$)(.*)`."""
-KubeGatewaysByKey = Mapping[ServiceKey, KubeGateway]
 
 
 @dataclass(frozen=True, slots=True)
@@ -177,20 +174,19 @@ def _port(load_balancer: IngressLoadBalancerAddress, has_tls: bool) -> int:
     return standard_port if standard_port in listed_ports or not listed_ports else listed_ports[0]
 
 
-def read_route(route: KubeRoute, gateways: KubeGatewaysByKey) -> RouteHostsAndBackends:
-    """Parse a route, ignoring the Gateways that rejected it."""
-    spec, namespace = route.spec, route.metadata.namespace
+def read_route(
+    route: KubeRoute, parents: Iterable[tuple[KubeGateway, Sequence[KubeGatewayListener]]]
+) -> RouteHostsAndBackends:
+    """Parse a route. `parents` has each of its Gateways, with the listeners that it is attached to."""
     balancers_by_host: dict[str, set[LoadBalancerAddress]] = {}
     tls_balancers: set[LoadBalancerAddress] = set()
     has_tls = False
-    for parent in spec.parent_refs or ():
-        gateway = gateways.get(ServiceKey(parent.namespace or namespace, parent.name))
-        if parent.kind != "Gateway" or gateway is None or _is_rejected(route, parent):
-            continue
+    for gateway, listeners in parents:
         hosts_by_listener = {
             listener: shared
-            for listener in _listeners(gateway, parent)
-            if (shared := list(_intersect_hosts(spec.hostnames or (), listener.hostname or "")))
+            for listener in listeners
+            if listener.protocol in _USES_TLS
+            and (shared := list(_intersect_hosts(route.spec.hostnames or (), listener.hostname or "")))
         }
         if not hosts_by_listener:
             continue
@@ -241,41 +237,6 @@ def redirect_hosts(route: KubeRoute) -> set[str]:
         return set()
     redirects = (entry.request_redirect for rule in rules for entry in rule.filters or ())
     return {redirect.hostname or "" for redirect in redirects if redirect}
-
-
-def parents_of(route: KubeRoute) -> Iterator[ServiceKey]:
-    for parent in route.spec.parent_refs or ():
-        if parent.kind == "Gateway":
-            yield ServiceKey(parent.namespace or route.metadata.namespace, parent.name)
-
-
-def _is_rejected(route: KubeRoute, parent: ParentRef) -> bool:
-    """Return whether the parent rejected the route. A missing status is not a rejection."""
-    return any(
-        condition.type == "Accepted" and condition.status == "False"
-        for parent_status in route.status.parents or ()
-        if parent_status.controller_name != CONTROLLER_NAME
-        and _is_same_parent(route, parent_status.parent_ref, parent)
-        for condition in parent_status.conditions
-    )
-
-
-def _is_same_parent(route: KubeRoute, first: ParentRef, second: ParentRef) -> bool:
-    """Compare two parent references. Some controllers fill in an omitted namespace."""
-    route_namespace = route.metadata.namespace
-    return (first.namespace or route_namespace, first.name, first.section_name, first.port) == (
-        second.namespace or route_namespace,
-        second.name,
-        second.section_name,
-        second.port,
-    )
-
-
-def _listeners(gateway: KubeGateway, parent: ParentRef) -> Iterator[KubeGatewayListener]:
-    for listener in gateway.spec.listeners:
-        is_selected = parent.section_name in (None, listener.name) and parent.port in (None, listener.port)
-        if is_selected and listener.protocol in _USES_TLS:
-            yield listener
 
 
 def _addresses(gateway: KubeGateway) -> Iterator[str]:

@@ -21,7 +21,7 @@ from gtm.model.multicluster_service import ExportConflict
 from gtm.runtime.waiting import wait_for_event
 from gtm_agent.kubernetes.core_types import EndpointSlice, KubeObjectT, KubeService
 from gtm_agent.kubernetes.events import KubeEventSubject
-from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
+from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeListenerSet, KubeRoute
 from gtm_agent.kubernetes.service_export import ServiceExport
 from gtm_agent.kubernetes.service_import import IMPORTED_LABEL, derived_service_name
 from gtm_agent.services import DiscoveredServices
@@ -74,6 +74,21 @@ GATEWAYS = WatchedResource(
     keep_on_mass_deletion=True,
     may_be_absent=True,
 )
+_LISTENER_SETS = {
+    kind: WatchedResource(
+        f"{kind.lower()}s",
+        (f"{api}/{kind.lower()}s",),
+        KubeListenerSet,
+        keep_on_mass_deletion=True,
+        may_be_absent=True,
+        missing_crd_poll_s=30,
+        may_be_forbidden=True,
+    )
+    for kind, api in {
+        "ListenerSet": f"{_GATEWAY_API}/v1",
+        "XListenerSet": "/apis/gateway.networking.x-k8s.io/v1alpha1",
+    }.items()
+}
 ROUTES = {
     kind: WatchedResource(
         f"{kind.lower()}s",
@@ -125,7 +140,14 @@ class KubernetesSource:
             self._exports,
             *self._host_informers(kinds_to_publish_addresses_of),
         )
-        self._namespaces = self._informer(_EXPORTED_NAMESPACES, inventory.update_namespaces)
+        self._optional_informers = (
+            self._informer(_EXPORTED_NAMESPACES, inventory.update_namespaces),
+            *(
+                self._informer(resource, partial(inventory.route_index.update_listener_sets, kind))
+                for kind, resource in _LISTENER_SETS.items()
+                if "gateway" in kinds_to_publish_addresses_of
+            ),
+        )
         self._status_writer = ExportStatusWriter(api, inventory, lambda: self._exports.path)
         self._changed = asyncio.Event()
         self._labels_wanted = asyncio.Event()
@@ -218,9 +240,11 @@ class KubernetesSource:
                 await pods_listed.wait()
             for informer in self._informers:
                 await informer.listed.wait()
-            # This list comes last, because an API server that is still starting forbids every request.
-            group.create_task(self._namespaces.run())
-            await self._namespaces.listed.wait()
+            # These lists come last, because an API server that is still starting forbids every request.
+            for optional in self._optional_informers:
+                group.create_task(optional.run())
+            for optional in self._optional_informers:
+                await optional.listed.wait()
             on_services(self._inventory.all_services())
             group.create_task(self._status_writer.run())
             group.create_task(self._starting_pods.saved.run())

@@ -6,10 +6,11 @@ import json
 
 import pytest
 
+from gtm.health.ingress_hosts import find_ingresses
 from gtm.model.ids import ServiceKey
 from gtm.model.report import HttpHost
 from gtm_agent.sources.kubernetes._starting_pods import GRACE_PERIOD_S
-from tests.support.ingress_clusters import EXPORTED, IngressCluster
+from tests.support.ingress_clusters import EXPORTED, IngressCluster, fleet_world
 from tests.support.waiting import until
 
 SHOP, ADMIN = "shop.example.com", "admin.example.com"
@@ -52,6 +53,20 @@ def test_only_http_routes_are_offered_for_http_checks(cluster, kind, count):
     cluster.route("web", SHOP, ["plain", "secure"], TO_WEB, EXPORTED, kind)
     offered = [(entry.gateway, entry.tls) for entry in cluster.report().exposure.ready_http_hosts]
     assert offered == [("192.0.2.1:80", False), ("192.0.2.2:443", True)][:count]
+
+
+def test_an_annotation_exempts_a_host_from_http_checks_by_all_its_objects(cluster):
+    def checked():
+        (ingress,) = find_ingresses(fleet_world({"eu": cluster.reports()}), ["eu"]).values()
+        assert ServiceKey("shop", "web") in ingress.services, "it still leaves with the address"
+        return set(ingress.hosts)
+
+    cluster.ingress("admin", {ADMIN: ["web"]})
+    cluster.ingress("api", {SHOP: ["web /api"]})
+    for value, expected in (("TCP", {ADMIN}), ("TPC", {ADMIN}), ("HTTP", {ADMIN, SHOP})):
+        cluster.ingress("web", {SHOP: ["web"]}, {"gtm.internal/ingress-check": value})
+        assert checked() == expected
+        assert bool(cluster.inventory.errors) == (value == "TPC")
 
 
 def test_the_hosts_for_http_checks_are_limited(cluster):
