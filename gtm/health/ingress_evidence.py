@@ -111,4 +111,4 @@ def _ungraded(
 def _assumed_evidence(entry: AddressVote, ingress: Ingress | None) -> PortEvidence | None:
     """A stored entry may say only whether a port passed."""
     reply = Reply.NO_RESPONSE if not entry.healthy else None if entry.provisional else Reply.OTHER
-    return ingress and PortEvidence(cluster=min(ingress.clusters), reply=reply)
+    return PortEvidence(cluster=min(ingress.clusters), reply=reply) if ingress else None

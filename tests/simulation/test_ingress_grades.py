@@ -206,3 +206,17 @@ def test_the_last_working_cluster_gets_the_clients_although_its_agent_sees_only_
         fleet.kill("us")
     fleet.run(25)
     assert all(fleet.run(1) or fleet.served_by("ap") for _ in range(70))
+
+
+@pytest.mark.parametrize(
+    ("earlier_s", "restarts", "stays"), [(50, False, True), (50, True, True), (15, False, False)]
+)
+def test_without_etcd_only_a_new_redirect_counts_as_a_sorry_page(earlier_s, restarts, stays):
+    fleet = IngressFleet(THREE[:1], withoutQuorum="localChecks")
+    fleet.errors["eu"] = "HTTP 302"
+    fleet.run(earlier_s)
+    if restarts:
+        fleet.processes.clear()
+    fleet.change(etcd_up=False)
+    fleet.run(20)
+    assert fleet.served_by("eu", node="dns-us") == THREE[:1] * stays

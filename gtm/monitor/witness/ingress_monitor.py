@@ -57,7 +57,7 @@ class IngressMonitor:
         self.changed_services: set[ServiceKey] = set()
         self._lifetime_s = max(RESULT_LIFETIME_S, _MIN_TURNS_PER_LIFETIME * self.interval_s)
         thresholds = RiseFallThresholds(rise=_RISE, fall=timing.unhealthy_threshold)
-        self._results = IngressResults(thresholds, self._lifetime_s)
+        self.results = IngressResults(thresholds, self._lifetime_s)
         self._schedules: dict[str, AddressSchedule] = {}
         self._addresses_by_service: dict[ServiceKey, list[str]] = {}
         self._services_by_host: dict[tuple[str, str], list[ServiceKey]] = {}
@@ -87,8 +87,8 @@ class IngressMonitor:
         # Clusters' reports load one by one, and the first new vote replaces the whole stored one.
         self._unlisted_votes = unlisted = stored if self._unlisted_votes is None else self._unlisted_votes
         left = {address for address, votes in (unlisted | stored).items() if _has_left(votes.values())}
-        self._results.restore(stored_ports(ingresses, own_votes.values()), left, now_s)
-        self._results.update(ingresses, now_s)
+        self.results.restore(stored_ports(ingresses, own_votes.values()), left, now_s)
+        self.results.update(ingresses, now_s)
         added = [address for address in ingresses if address not in self.ingresses]
         spread_s = min(self.interval_s, len(added) / _NEW_ADDRESSES_PER_S)
         for index, address in enumerate(added):
@@ -189,7 +189,7 @@ class IngressMonitor:
             entries += [
                 (((address, host) not in down, index), f"{host} {address}", ports)
                 for index, host in enumerate(ingress.hosts_by_service[service])
-                if (ports := self._results.stored(host, address, is_down=(address, host) in down))
+                if (ports := self.results.stored(host, address, is_down=(address, host) in down))
             ]
         if len(entries) > MAX_STORED_HOSTS:
             entries = sorted(entries, key=lambda entry: entry[0])[:MAX_STORED_HOSTS]
@@ -200,19 +200,19 @@ class IngressMonitor:
         results: dict[str, dict[str, dict[int, PortResult]]] = {}
         for address, ingress in self.ingresses.items():
             for name, host in ingress.hosts.items():
-                results.setdefault(name, {})[address] = self._results.ports(host, address, now_s)
+                results.setdefault(name, {})[address] = self.results.ports(host, address, now_s)
         before = self.departures
         after = self.departures = apply_rule(self.ingresses, results, self._silent_clusters, before)
         changed = {name for _, name in before.hosts ^ after.hosts} | (before.uncompared ^ after.uncompared)
         for name in changed | (before.failing_everywhere ^ after.failing_everywhere):
-            for address in self._results.addresses_of(name):
+            for address in self.results.addresses_of(name):
                 self.changed_services.update(self._services_by_host.get((address, name), ()))
 
     def _record(
         self, host: CheckedHost, request: IngressRequest, reply: HostReply, now_s: float
     ) -> Trend | None:
         """Return the trend if it calls for a sweep."""
-        address, results, ingress = request.address, self._results, self.ingresses[request.address]
+        address, results, ingress = request.address, self.results, self.ingresses[request.address]
         services = self._services_by_host.get((address, host.host), ())
         stored, was_failing = results.stored(host.host, address), host.host in self._failing_hosts[address]
         was_changing = bool(results.pending(host, address))
@@ -241,9 +241,9 @@ class IngressMonitor:
 
     def _refresh(self, host: CheckedHost, address: str, now_s: float) -> None:
         is_silent = not self.ingresses[address].clusters.isdisjoint(self._silent_clusters)
-        here = HostAtAddress(address, host, self._results.ports(host, address, now_s), is_silent)
+        here = HostAtAddress(address, host, self.results.ports(host, address, now_s), is_silent)
         state = HostState.UP if is_up(here) else HostState.DOWN if failed_ports(here) else None
-        pending = self._results.pending(host, address)
+        pending = self.results.pending(host, address)
         self._schedules[address].set_state(host.host, state, is_changing=bool(pending))
         if state is HostState.DOWN or any(each.is_bad(is_silent=is_silent) for each in pending):
             self._failing_hosts[address].add(host.host)
@@ -288,7 +288,7 @@ class IngressMonitor:
         peers = {
             other
             for host in ingress.hosts
-            for other in self._results.addresses_of(host)
+            for other in self.results.addresses_of(host)
             if other in self.ingresses
             and self.ingresses[other].clusters & ingress.clusters
             and (":" in other) == (":" in address)
@@ -308,7 +308,7 @@ class IngressMonitor:
         self._failures |= {(service, address): vote for service, vote in failures.items()}
         if any(vote.is_unreached for vote in failures.values()):
             self._is_reached[address] = False
-        elif any(self._results.stored(host, address) for host in ingress.hosts) and votes:
+        elif any(self.results.stored(host, address) for host in ingress.hosts) and votes:
             self._is_reached[address] = True
             self._responding_addresses.add(address)
         self._passes_until |= {(service, address): now_s + 2 * self._lifetime_s for service in votes}
@@ -352,7 +352,7 @@ class IngressMonitor:
 
     def _failure(self, address: str, host: str) -> str:
         """A status says more than a closed port, and port 443 more than port 80."""
-        failed = [vote for vote in self._results.stored(host, address, is_down=True).values() if vote.reason]
+        failed = [vote for vote in self.results.stored(host, address, is_down=True).values() if vote.reason]
         errors = [vote for vote in failed if vote.evidence and vote.evidence.status >= 400]
         return next((vote.reason for vote in (*reversed(errors), *reversed(failed))), "")
 

@@ -7,7 +7,16 @@ from dataclasses import dataclass, field
 from gtm.health.hysteresis import ProbeState, ProbeTable, RiseFallThresholds
 from gtm.health.ingress_evidence import History, StoredPort, port_vote
 from gtm.health.ingress_hosts import CheckedHost, Ingress
-from gtm.health.ingress_rule import NEVER, Grade, HostAtAddress, HostReply, PortResult, Trend, failed_ports
+from gtm.health.ingress_rule import (
+    NEVER,
+    NO_RESPONSE,
+    Grade,
+    HostAtAddress,
+    HostReply,
+    PortResult,
+    Trend,
+    failed_ports,
+)
 from gtm.model.vote import AddressVote
 
 _KEEP_UNLISTED_S = 600.0
@@ -38,15 +47,19 @@ class IngressResults:
         self._responding_ports: set[tuple[str, int, bool]] = set()
         """The keys of `_history` under which any host has responded."""
         self._listed: set[tuple[str, str]] = set()
+        self._presumed_silent_since: dict[str, float] = {}
 
     def restore(self, entries: Iterable[StoredPort], left_addresses: set[str], now_s: float) -> None:
         """Continue from stored votes. Their responses count as recent, unless the address has left."""
         for address, host, port, cluster, reply, history in entries:
             listing = self._by_host.setdefault(host, {}).setdefault(address, _Listing(cluster, now_s))
             if port not in listing.stored:
-                if reply and reply.responds and address not in left_addresses:
-                    reply = reply._replace(at_s=now_s)
-                self._table[address, (host, port)], listing.stored[port] = ProbeState(reply), reply
+                recent, has_left = reply and reply._replace(at_s=now_s), address in left_addresses
+                is_recent = reply and reply.responds and not has_left
+                self._table[address, (host, port)] = ProbeState(recent if is_recent else reply)
+                listing.stored[port] = (
+                    recent if has_left else reply
+                )  # The fall of an address that left counts.
                 known, key = self._history.setdefault(host, {}), (cluster, port, ":" in address)
                 if key not in known or (known[key].best or 0) < (history.best or 0):
                     known[key] = history
@@ -88,6 +101,12 @@ class IngressResults:
             key for known in self._history.values() for key, history in known.items() if history.best
         }
 
+    def presume_silence(self, clusters: Iterable[str], now_s: float) -> None:
+        """Name the clusters that count as silent only because etcd is unreachable."""
+        self._presumed_silent_since = {
+            name: self._presumed_silent_since.get(name, now_s) for name in clusters
+        }
+
     def record(self, host: CheckedHost, address: str, port: int, reply: HostReply) -> Trend | None:
         """Apply a reply, and return its trend if it is the first to contradict the confirmed one."""
         key, history = (host.cluster, port, ":" in address), self._history_of(host, address, port)
@@ -119,7 +138,7 @@ class IngressResults:
         return {
             port: PortResult(
                 row.confirmed,
-                self._history_of(host, address, port).best,
+                self._best(host, address, port),
                 _trend(row),
                 now_s - row.confirmed.at_s < self._lifetime_s,
             )
@@ -151,6 +170,14 @@ class IngressResults:
                 )
                 votes[port] = port_vote(listing.cluster, reply, history, is_down=fails)
         return votes
+
+    def _best(self, host: CheckedHost, address: str, port: int) -> Grade | None:
+        """The loss of etcd is no evidence against a login page or a firewall that was there before."""
+        first = self._by_host[host.host][address].stored.get(port)
+        since_s = self._presumed_silent_since.get(host.cluster, NEVER) - self._lifetime_s
+        result = PortResult(first or NO_RESPONSE, self._history_of(host, address, port).best)
+        is_older = result.reply.grade is Grade.OTHER and result.reply.at_s < since_s and not result.is_error
+        return result.best and min(result.best, Grade.OTHER) if is_older else result.best
 
     def _history_of(self, host: CheckedHost, address: str, port: int) -> History:
         history = self._history.get(host.host, {}).get((host.cluster, port, ":" in address))

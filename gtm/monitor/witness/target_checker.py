@@ -249,9 +249,11 @@ class TargetChecker:
 
     def _update_silence(self, world: World) -> None:
         silent = {name for name, ledger in world.cluster_ledgers.items() if ledger.silent is not None}
-        if not self._is_store_reachable:
-            silent.update(world.clusters())
-        self._ingress_monitor.set_silent_clusters(silent - self._heard_agents, self._monotonic_s())
+        presumed = set() if self._is_store_reachable else world.clusters().keys() - silent
+        self._ingress_monitor.results.presume_silence(presumed, self._monotonic_s())
+        self._ingress_monitor.set_silent_clusters(
+            (silent | presumed) - self._heard_agents, self._monotonic_s()
+        )
         self._evaluate_ingresses()
         self._ingress_requests.on_update()
 

@@ -15,7 +15,7 @@ from gtm.model.persistent_map import Map
 from gtm.model.plan import RoutingPlan, SourceKind
 from gtm.model.vote import AddressVote, TargetVotes
 from gtm.model.world import World
-from gtm.routing.compute import ReplanResult, compute_plan
+from gtm.routing.compute import ReplanResult
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.simulation._dead_ingress import LOST
 from gtm.routing.simulation.etcd_members import EtcdMembers
@@ -70,14 +70,6 @@ def after_loss(
         tuple(describe_gaps(verdict.undetected)),
         verdict.assumption,
     )
-
-
-def undetected_loss_warnings(
-    world: World, fleet: FleetInputs, lost_clusters: Collection[str]
-) -> dict[tuple[ServiceKey, str], str]:
-    """Return the warnings of `after_loss` by service and cluster."""
-    gaps = assess_loss(fleet, compute_plan(world)[0], lost_clusters).undetected
-    return {(ServiceKey.parse(gap.service), gap.cluster): describe_gaps([gap])[0] for gap in gaps}
 
 
 def _fail_targets(world: World, fleet: FleetInputs, key: ServiceKey, lost_clusters: Collection[str]) -> World:
