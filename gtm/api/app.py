@@ -41,7 +41,7 @@ from gtm.api.http.route import MAX_BODY_BYTES, add_routes
 from gtm.api.readiness import readiness_middleware
 from gtm.api.routes import ROUTES
 from gtm.control.drills.local_runner import InProcessDrills
-from gtm.control.manager_protocol import Manager, ReadsGeoIp
+from gtm.control.manager_protocol import Manager, StartsGradually
 from gtm.control.views.decision_buffer import DecisionBuffer
 from gtm.control.views.service_metrics import ExportsServices
 from gtm.control.views.share_history import ShareHistory
@@ -118,8 +118,8 @@ def api_application(
 
 def _add_health(application: web.Application, manager: Manager, registry: CollectorRegistry) -> None:
     async def ready(_request: web.Request) -> web.Response:
-        if isinstance(manager, ReadsGeoIp) and manager.awaits_first_geoip_read():
-            return web.Response(text="reading the GeoIP file\n", status=503)
+        if isinstance(manager, StartsGradually) and (wait := manager.startup_wait()):
+            return web.Response(text=wait + "\n", status=503)
         state = "serving" if manager.ready else "no state yet"
         return web.Response(text=state + "\n", status=200 if manager.ready else 503)
 

@@ -79,10 +79,11 @@ class Manager(Protocol):
 
 
 @runtime_checkable
-class ReadsGeoIp(Protocol):
-    """A process that is not ready for DNS queries during its first read of a GeoIP file."""
+class StartsGradually(Protocol):
+    """A process that may have a plan before it is ready for DNS queries."""
 
-    def awaits_first_geoip_read(self) -> bool: ...
+    def startup_wait(self) -> str:
+        """Return what it waits for, or "" if it is ready."""
 
 
 async def wait_for_revision(manager: Manager, revision: int) -> None:

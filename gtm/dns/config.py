@@ -118,6 +118,7 @@ class WorkerOptions:
     worker_index: int
     is_saved_table_stale: bool
     server: ServerOptions = ServerOptions()
+    inherited_fds: tuple[int, ...] = ()
 
     @classmethod
     def from_command_line(cls) -> Self:
@@ -128,6 +129,7 @@ class WorkerOptions:
         parser.add_argument("--slot", required=True, type=int)
         parser.add_argument("--options", default=ServerOptions(), type=ServerOptions.from_text)
         parser.add_argument("--stale", action="store_true")
+        parser.add_argument("--socket", action="append", default=[], type=int)
         arguments = parser.parse_args()
         return cls(
             listen=tuple(arguments.listen),
@@ -135,6 +137,7 @@ class WorkerOptions:
             worker_index=arguments.slot,
             is_saved_table_stale=arguments.stale,
             server=arguments.options,
+            inherited_fds=tuple(arguments.socket),
         )
 
     def secret_paths(self) -> tuple[Path, ...]:

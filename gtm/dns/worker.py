@@ -21,18 +21,19 @@ from typing import TYPE_CHECKING
 
 from gtm.dns.cache.entry import QueryLabels
 from gtm.dns.cache.rate_limited import RateLimitedResponder
-from gtm.dns.config import EncryptedDnsOptions, WorkerOptions
-from gtm.dns.ipc.messages import PROTOCOL, WorkerCommand, WorkerStatus
+from gtm.dns.config import EncryptedDnsOptions, HostAndPort, WorkerOptions
+from gtm.dns.ipc.messages import PROTOCOL, RETIRE_GRACE_S, RETIRE_SIGNAL, WorkerCommand, WorkerStatus
 from gtm.dns.ipc.state_dir import (
     pid_path,
 )
 from gtm.dns.protocol.proxy_protocol import TrustedProxies
 from gtm.dns.serving.control_socket import ControlSocket
+from gtm.dns.serving.listening_sockets import ListeningSockets
 from gtm.dns.serving.served_table import ServedTable
 from gtm.dns.serving.udp_responder import BATCH_SIZE, UdpResponder
 from gtm.dns.transport.tcp import TcpConnections
 from gtm.dns.transport.tls import ReloadingCertificate
-from gtm.dns.transport.udp import DatagramSocket, bind_shared_socket, wrap_if_wildcard
+from gtm.dns.transport.udp import DatagramSocket, wrap_if_wildcard
 from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
 from gtm.runtime.telemetry.streams import dropped_lines, protect_standard_streams
 
@@ -40,6 +41,7 @@ if TYPE_CHECKING:
     from gtm.dns.transport.asyncio_thread import AsyncioTransportThread
 
 _SECRETS_RELOAD_INTERVAL_S = 2.0
+_BACKLOG = 128
 
 
 class WorkerEventLoop:
@@ -48,6 +50,7 @@ class WorkerEventLoop:
     def __init__(self, options: WorkerOptions) -> None:
         self._options = options
         self._is_running = True
+        self._is_retiring = False
         server = options.server
         self._options_json = server.to_text()
         self._served = ServedTable(options)
@@ -63,6 +66,9 @@ class WorkerEventLoop:
             ReloadingCertificate(server.tls.certificate, server.tls.key) if server.tls.certificate else None
         )
         self._control = ControlSocket(options, self._poller, self._execute)
+        self._sockets = ListeningSockets(options.inherited_fds)
+        self._stop_fd = os.eventfd(0)
+        self._poller.register(self._stop_fd, select.EPOLLIN | select.EPOLLONESHOT)
         # `open` fills these.
         self._udp_sockets: dict[int, DatagramSocket] = {}
         self._proxied_sockets: dict[int, DatagramSocket] = {}
@@ -73,25 +79,26 @@ class WorkerEventLoop:
 
     def open(self) -> None:
         """Bind every address, UDP and TCP. Raises OSError."""
-        for host, port in self._options.listen:
-            udp = wrap_if_wildcard(bind_shared_socket(host, port, socket.SOCK_DGRAM), host)
-            self._udp_sockets[udp.fileno()] = udp
-            self._poller.register(udp.fileno(), select.EPOLLIN)
-            self._listen(host, port)
-        for host, port in self._options.server.tls.listen:
-            self._listen(host, port, self._certificate)
-        for host, port in self._options.server.proxied.listen:
-            udp = wrap_if_wildcard(bind_shared_socket(host, port, socket.SOCK_DGRAM), host)
-            self._proxied_sockets[udp.fileno()] = udp
-            self._poller.register(udp.fileno(), select.EPOLLIN)
-            self._listen(host, port, None, self._trusted_proxies)
-        self._open_quic_and_https(self._options.server.tls)
+        server = self._options.server
+        self._udp_sockets = self._open_udp(self._options.listen)
+        self._listen(self._options.listen)
+        self._listen(server.tls.listen, self._certificate)
+        self._proxied_sockets = self._open_udp(server.proxied.listen)
+        self._listen(server.proxied.listen, None, self._trusted_proxies)
+        self._open_quic_and_https(server.tls)
+        self._sockets.close_unused()
+
+    def _open_udp(self, addresses: Sequence[HostAndPort]) -> dict[int, DatagramSocket]:
+        sockets = self._sockets.at(addresses, socket.SOCK_DGRAM)
+        for sock in sockets:
+            self._poller.register(sock.fileno(), select.EPOLLIN)
+        return {sock.fileno(): wrap_if_wildcard(sock, sock.getsockname()[0]) for sock in sockets}
 
     def _open_quic_and_https(self, tls: EncryptedDnsOptions) -> None:
         """Start DNS over QUIC and HTTPS. Their module is imported only if they are configured."""
         if tls.quic or tls.https:
-            quic = [bind_shared_socket(host, port, socket.SOCK_DGRAM) for host, port in tls.quic]
-            https = [bind_shared_socket(host, port, socket.SOCK_STREAM) for host, port in tls.https]
+            quic = self._sockets.at(tls.quic, socket.SOCK_DGRAM)
+            https = self._sockets.at(tls.https, socket.SOCK_STREAM)
             limits = self._options.server.tcp
             self._asyncio_thread = import_module("gtm.dns.transport.asyncio_thread").AsyncioTransportThread(
                 quic, https, (tls.certificate, tls.key), limits
@@ -102,15 +109,14 @@ class WorkerEventLoop:
 
     def _listen(
         self,
-        host: str,
-        port: int,
+        addresses: Sequence[HostAndPort],
         certificate: ReloadingCertificate | None = None,
         trusted_proxies: TrustedProxies | None = None,
     ) -> None:
-        tcp = bind_shared_socket(host, port, socket.SOCK_STREAM)
-        tcp.listen(128)
-        self._listeners[tcp.fileno()] = tcp, certificate, trusted_proxies
-        self._poller.register(tcp.fileno(), select.EPOLLIN)
+        for tcp in self._sockets.at(addresses, socket.SOCK_STREAM):
+            tcp.listen(_BACKLOG)
+            self._listeners[tcp.fileno()] = tcp, certificate, trusted_proxies
+            self._poller.register(tcp.fileno(), select.EPOLLIN)
 
     def run(self) -> None:
         """Serve until stopped."""
@@ -142,6 +148,12 @@ class WorkerEventLoop:
     def stop(self) -> None:
         """Stop the event loop after the current iteration."""
         self._is_running = False
+        os.eventfd_write(self._stop_fd, 1)
+
+    def retire(self) -> None:
+        """Like `stop`, but serve the open connections a little longer. Another worker has the addresses."""
+        self._is_retiring = True
+        self.stop()
 
     def _handle_event(self, fd: int, event_mask: int) -> None:
         if fd in self._tcp:
@@ -164,6 +176,8 @@ class WorkerEventLoop:
             self._cache.removed_name_queries = dict.fromkeys(command.names, 0)
         elif command.op == "share_poller" and attached_fds:
             self._control.share_poller(attached_fds[0])
+        elif command.op == "share_sockets" and attached_fds:
+            self._sockets.share(attached_fds[0])
         elif command.op == "quit":
             self._is_running = False
         return self._status()
@@ -204,17 +218,35 @@ class WorkerEventLoop:
 
     def _close(self) -> None:
         """Answer pending queries, send TCP clients a keepalive timeout of 0 (RFC 7828), and close."""
-        for sock in self._udp_sockets.values():
-            self._udp.select_drain()(sock, 10000)
-            sock.close()
+        self._stop_listening()
         self._cache.set_secrets(replace(self._cache.secrets, keepalive_s=0.0))
+        if self._is_retiring:
+            self._control.close()
+            self._serve_open_connections()
         self._tcp.finish(time.monotonic())
         if self._asyncio_thread is not None:
             self._asyncio_thread.close()
-        listeners = [listener for listener, _, _ in self._listeners.values()]
-        for sock in (*listeners, *self._proxied_sockets.values()):
-            sock.close()
         self._control.close()
+
+    def _stop_listening(self) -> None:
+        """Take what waits in each socket, because no other worker may have a copy of it."""
+        if self._asyncio_thread is not None:
+            self._asyncio_thread.stop_listening()
+        listeners = {fd: listener for fd, (listener, _, _) in self._listeners.items()}
+        for fd, sock in (*self._udp_sockets.items(), *self._proxied_sockets.items(), *listeners.items()):
+            if fd in self._udp_sockets:
+                self._udp.select_drain()(self._udp_sockets[fd], 10000)
+            else:
+                self._handle_event(fd, select.EPOLLIN)
+            self._poller.unregister(fd)  # closing would not do this while another process has a copy
+            sock.close()
+
+    def _serve_open_connections(self) -> None:
+        deadline = time.monotonic() + RETIRE_GRACE_S
+        while (self._tcp or self._options.server.tls.https) and (now := time.monotonic()) < deadline:
+            for fd, events in self._poller.poll(deadline - now):
+                self._cache.now = time.time()
+                self._tcp.handle(fd, events, time.monotonic())
 
 
 def main() -> int:
@@ -233,6 +265,7 @@ def main() -> int:
         return 2
     for signal_number in (signal.SIGTERM, signal.SIGINT):
         signal.signal(signal_number, lambda *_: worker.stop())
+    signal.signal(RETIRE_SIGNAL, lambda *_: worker.retire())
     signal.signal(signal.SIGHUP, signal.SIG_IGN)
     worker.run()
     return 0

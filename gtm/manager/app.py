@@ -162,9 +162,11 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             has_chart_etcd="KUBERNETES_SERVICE_HOST" in os.environ and "ETCD_NAME" in os.environ,
         )
 
-    def awaits_first_geoip_read(self) -> bool:
-        """Keep a new DNS node out of its load balancer while it would answer all clients alike."""
-        return self._answers is not None and self._answers.awaits_first_geoip_read
+    def startup_wait(self) -> str:
+        """Also keep a new DNS node out of its load balancer while it would answer all clients alike."""
+        if self._answers is not None and self._answers.awaits_first_geoip_read:
+            return "reading the GeoIP file"
+        return super().startup_wait()
 
     def outage_checks(self) -> OutageChecks | None:
         return self._outage.checks
@@ -214,8 +216,10 @@ class ManagerApp(PlanningNode[ManagerSettings]):
             stack.callback(self._world_file.close)
             stack.push_async_callback(self.store.close)
             if self._dns:
-                await self._dns.pool.start()
-                stack.push_async_callback(self._dns.pool.close)
+                self._dns.pool.check_secrets()
+                await self._dns.open(stack)
+                await self._dns.pool.start_workers()
+                self._dns.pool.retire_other_workers()
             await self._serve_saved()
             await self._start_http(stack)
             await self._start_xds(stack)

@@ -3,6 +3,7 @@
 
 import time
 from collections.abc import Callable, Mapping
+from contextlib import AsyncExitStack
 
 from prometheus_client import CollectorRegistry
 
@@ -10,11 +11,13 @@ from gtm.dns.geo.maxmind import GeographyCache
 from gtm.dns.supervisor.secondaries import SecondaryMonitor
 from gtm.dns.supervisor.standalone import WorkerPool
 from gtm.manager.outputs.dns import AnswerOutput
+from gtm.manager.outputs.first_answers import FirstAnswers
 from gtm.manager.outputs.local_answers import LocalCheckTracker
 from gtm.manager.settings import ManagerSettings, StandaloneSettings
 from gtm.model.process_alert import AlertKind, ProcessAlert
 from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.settings import witness_timing
+from gtm.runtime.sockets import is_missing_address
 
 
 class DnsService:
@@ -33,13 +36,17 @@ class DnsService:
         dns = settings.dns
         assert dns is not None
         self._witness = witness
+        options = dns.server_options(settings.name)
+        tls, plain = options.tls, [address.pair for address in dns.listen]
+        addresses = (*plain, *tls.listen, *tls.quic, *tls.https, *options.proxied.listen)
+        self._hosts = tuple(dict.fromkeys(host for host, _ in addresses))
         self.pool = WorkerPool(
-            [address.pair for address in dns.listen],
+            plain,
             dns.workers,
             settings.state_dir / "dns",
             registry,
             max_state_age_s=settings.max_state_age,
-            options=dns.server_options(settings.name),
+            options=options,
             notify_source_addresses=dns.notify_source,
         )
         self.local_answers = LocalCheckTracker(
@@ -63,12 +70,28 @@ class DnsService:
             local_answers=self.local_answers,
             secondaries=self._secondaries,
         )
-        witness.heartbeat_lease.dns_listeners = tuple(address.pair for address in dns.listen)
+        self.first_answers = FirstAnswers(settings.name, settings.state_dir, witness, self.pool, self.answers)
+        witness.heartbeat_lease.dns_listeners = tuple(plain)
         witness.heartbeat_lease.removed_names = lambda: self.pool.removed_names.in_use(time.monotonic())
+
+    async def open(self, stack: AsyncExitStack) -> None:
+        """Load the saved answers and check results, and save them when `stack` closes. Raises ConfigError."""
+        stack.push_async_callback(self.pool.close)
+        await self.pool.open()
+        self.pool.is_withholding |= not self.first_answers.restore()
+        stack.callback(self.first_answers.save)
+
+    def missing_address_alerts(self) -> list[str]:
+        return [
+            f"this machine does not have the DNS listen address {host}, so no queries arrive there. "
+            "It is served as soon as it appears; if it is mistyped, correct it"
+            for host in self._hosts
+            if is_missing_address(host)
+        ]
 
     def faults(self) -> list[str]:
         """Return a message for each current failure to build, save or transfer the answers."""
-        errors = []
+        errors = self.missing_address_alerts()
         if self.answers.error:
             errors.append(f"DNS workers are serving an outdated answer table: {self.answers.error}")
         if self.pool.disk_error:

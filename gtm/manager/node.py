@@ -6,6 +6,7 @@ A subclass supplies the store and the listeners.
 
 import asyncio
 import signal
+import socket
 import ssl
 import time
 from abc import ABC, abstractmethod
@@ -56,6 +57,7 @@ from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.settings import witness_timing
 from gtm.monitor.witness.site_reports import SentReport
 from gtm.policy.analysis.ingress_hosts import check_ingress_hosts, rival_claims
+from gtm.runtime.retry import Backoff
 from gtm.runtime.supervision import Task, TaskSupervisor
 from gtm.runtime.telemetry.process import LoopLag
 from gtm.settings.address import ListenAddress
@@ -116,6 +118,8 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         )
         self._dns = self._make_dns(geography_cache) if settings.dns else None
         self._answers = self._dns.answers if self._dns else None
+        if self._dns:
+            self._follower.change_callbacks.append(self._dns.first_answers.distrust_old_passes)
         self.incident_tracker = IncidentTracker(self)
         self._elections = leading_gauge(registry)
         self.forecaster = DemandForecaster(self, settings.state_dir) if is_manager else None
@@ -127,7 +131,9 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         self._service_metrics = ServiceMetrics()
         self._planner = self._make_planner()
         self.change_log = RecentChangeLog(self)
+        self._published_world = self._planner.cycle.world
         self.subscribe(self._follow_client_map)
+        self.subscribe(self._note_published_world)
 
     @property
     def world(self) -> World:
@@ -145,6 +151,11 @@ class PlanningNode(ABC, Generic[NodeSettings]):
     def ready(self) -> bool:
         """True as soon as any state is served, however old."""
         return bool(self._planner.cycle.plan_digest)
+
+    def startup_wait(self) -> str:
+        """Return what a node with a plan still waits for before it should get DNS queries, or ""."""
+        is_waiting = self.ready and self._dns is not None and self._dns.pool.is_withholding
+        return "waiting for the first health checks" if is_waiting else ""
 
     def state_age_s(self) -> float:
         """Return the seconds since the state was last known to be current, by the local clock."""
@@ -282,8 +293,9 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         yield Task("lag", LoopLag(self._registry).run)
         if self._geography:
             yield Task("GeoIP file", partial(self._geography.run, self._refresh_outputs))
-        if self._answers:
-            yield from self._answers.tasks()
+        if self._dns:
+            yield from self._dns.answers.tasks()
+            yield Task("first answers", partial(self._release_first_answers, self._dns), is_essential=True)
         if self._assignments:
             yield Task("assignments", self._assignments.run, is_essential=True)
         if self._publication_checks:
@@ -308,9 +320,29 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         if traces := make_traces(self.name, self._planner, self._is_latest_plan_served):
             yield Task("traces", traces.run)
 
+    async def _release_first_answers(self, dns: DnsService) -> None:
+        await dns.first_answers.run(
+            self._until_resources_are_planned,
+            lambda: self._published_world,
+            is_store_connected=lambda: self._follower.connected,
+            cannot_plan=lambda: bool(self._planner.error) or (self._witness.write_failing and not self.ready),
+        )
+
+    async def _until_resources_are_planned(self) -> None:
+        backoff = Backoff(0.005, 0.1)
+        while not self.ready:
+            await backoff.wait()
+
+    def _note_published_world(self, cycle: Cycle) -> None:
+        self._published_world = cycle.world
+
     def _heartbeat_alerts(self) -> list[str]:
         """Return the alerts that managers raise for this process."""
-        return [*self.supervisor.heartbeat_alerts(), *(self._geography.alerts() if self._geography else ())]
+        return [
+            *self.supervisor.heartbeat_alerts(),
+            *(self._geography.alerts() if self._geography else ()),
+            *(self._dns.missing_address_alerts() if self._dns else ()),
+        ]
 
     def _follow_client_map(self, cycle: Cycle) -> None:
         if self._geography:
@@ -427,7 +459,7 @@ class PlanningNode(ABC, Generic[NodeSettings]):
 async def serve_http(
     stack: AsyncExitStack,
     application: web.Application,
-    address: ListenAddress,
+    address: ListenAddress | socket.socket,
     context: ssl.SSLContext | None,
     *,
     keepalive_s: float = 600,
@@ -437,6 +469,9 @@ async def serve_http(
     runner = web.AppRunner(application, access_log=None, shutdown_timeout=1.0, keepalive_timeout=keepalive_s)
     stack.push_async_callback(runner.cleanup)
     await runner.setup()
-    await web.TCPSite(runner, address.interface, address.port, ssl_context=context).start()
+    if isinstance(address, socket.socket):
+        await web.SockSite(runner, address, ssl_context=context).start()
+    else:
+        await web.TCPSite(runner, address.interface, address.port, ssl_context=context).start()
     if plaintext_address is not None:
         await web.TCPSite(runner, plaintext_address.interface, plaintext_address.port).start()

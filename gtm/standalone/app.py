@@ -21,92 +21,91 @@ from gtm.control.peer_protocol import Peers
 from gtm.control.views.alerts import FleetMetrics
 from gtm.dns.ipc.state_dir import COOKIE_FILE
 from gtm.dns.publish.lease import PublisherIdentity
+from gtm.dns.supervisor.pool import WorkerPool
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.manager.node import PlanningNode, serve_http
 from gtm.manager.planning.cycle import Cycle
 from gtm.manager.settings import StandaloneSettings
-from gtm.model.errors import NotSaved
+from gtm.model.errors import ConfigError, NotSaved
 from gtm.model.name_servers import NameServerCheck
-from gtm.model.world import World
 from gtm.runtime.retry import Backoff
 from gtm.runtime.supervision import Task
 from gtm.runtime.telemetry.process import register_process_metrics
 from gtm.standalone import ports
-from gtm.standalone.discovery import StandaloneInstance, serve_instance_discovery
+from gtm.standalone.discovery import StandaloneInstance
 from gtm.standalone.drain_check._drills import DrillNameServerCheck
 from gtm.standalone.drain_check.monitor import DrainMonitor
 from gtm.standalone.file_sync import FileSync, own_witness
+from gtm.standalone.handover import STEP_TIMEOUT_S, Predecessor
+from gtm.standalone.listeners import Listeners
 from gtm.standalone.peer_answers import PeerAnswers
 from gtm.standalone.peers._monitor import NodeMonitor, node_label
 from gtm.standalone.peers.forwarding import Forwarder
 from gtm.standalone.peers.link import PeerLink
 from gtm.standalone.publication_takeover import PublicationTakeover
 from gtm.standalone.removed_names import RemovedNamesSaver
-from gtm.standalone.saved_state import (
-    catch_up_plan_time,
-    mark_passes_provisional,
-    shortest_ttls,
-    with_ttl_limits,
-)
-from gtm.standalone.state_dir import DATABASE, load_token, node_identity, prepare_state_dir
+from gtm.standalone.state_dir import DATABASE, load_token, node_identity
 from gtm.store import codec, keys
+from gtm.store.plan_time import mark_plan_time
 from gtm.store.protocol import Delete, DeletePrefix, Put, Store
 from gtm.store.sqlite import SqliteStore
 
 _DEFERRED = ("witnesses/", "ledger/", "elections/", keys.CLOCK)
 """The keys that failover depends on. Their writers do not wait for the disk."""
 _FIRST_ANSWER_S = 30.0
+_TAKEOVER_S = STEP_TIMEOUT_S - 10
 _SMALL_GEOIP_FILE_S = 2.0
 _TIMER_SAVE_INTERVAL_S = 10.0
 
 _log = structlog.get_logger()
 
-OnReady = Callable[[StandaloneInstance, World], None]
 
-
-async def run_standalone(settings: StandaloneSettings, resource_file: Path, on_ready: OnReady) -> None:
-    """Serve the resources in `resource_file` until SIGTERM or SIGINT. Calls `on_ready` once DNS answers.
-
-    Raises ConfigError if the state directory, an address or the first version of the file is unusable.
-    """
-    state_dir = prepare_state_dir(settings.state_dir)
-    store = SqliteStore(
-        state_dir / DATABASE,
+def open_store(settings: StandaloneSettings) -> SqliteStore:
+    """Open and lock the database. Raises ConfigError."""
+    return SqliteStore(
+        settings.state_dir / DATABASE,
         write_behind_prefixes=_DEFERRED,
         rarely_saved_keys=(keys.CLOCK, keys.heartbeat(settings.name)),
     )
-    try:
-        dns = {"listen": ports.choose_dns_addresses(settings.dns.listen, state_dir)}
-        if "resolvers" not in settings.dns.model_fields_set:
-            dns["resolvers"] = ports.system_resolvers()
-        if settings.health:
-            ports.choose_http_address("health.listen", settings.health.listen, state_dir)
-        resolved = {"state_dir": state_dir, "dns": settings.dns.model_copy(update=dns)}
-        await StandaloneApp(settings.model_copy(update=resolved), store, resource_file, on_ready).run()
-    finally:
-        await store.close()
+
+
+def make_peer_link(settings: StandaloneSettings) -> PeerLink | None:
+    """Raises ConfigError for an unusable secret."""
+    return PeerLink(settings.peers, settings.dns.listen, node_label(settings)) if settings.peers else None
 
 
 class StandaloneApp(PlanningNode[StandaloneSettings]):
-    """The process of `gtm up`. `settings` has the final state directory and DNS addresses."""
+    """The node of `gtm up`. `settings` has the final state directory and addresses."""
 
     def __init__(
-        self, settings: StandaloneSettings, store: SqliteStore, resource_file: Path, on_ready: OnReady
+        self,
+        settings: StandaloneSettings,
+        store: SqliteStore,
+        resource_file: Path,
+        http_listeners: Listeners,
+        link: PeerLink | None,
     ) -> None:
         super().__init__(settings, store, CollectorRegistry(), is_manager=True)
         self._database = store
         self._file = Path(os.path.abspath(resource_file))  # keeps symlinks, which may be swapped later
         self._user = _user_name()
         self._sync = FileSync(self._file, store, lambda: self._follower.world, self._user)
-        self._on_ready = on_ready
+        self._listeners = http_listeners
+        self.on_ready: Callable[[StandaloneInstance], None] = lambda _: None
+        """Called once DNS answers."""
+        self.predecessor: Predecessor | None = None
+        """The process to take over from. It has released the state."""
+        self.is_resuming = False
+        """Whether this process served before a failed handover. A broken file must then not stop it."""
         assert self._dns is not None
+        self.pool: WorkerPool = self._dns.pool
         self._removed_names = RemovedNamesSaver(store, self._dns.pool.removed_names)
         self._registry.register(FleetMetrics(self))
         assert self._publications is not None
         self._publications.on_takeover(PublicationTakeover(self).adopt)
         listeners, pool = [(address.host, address.port) for address in settings.dns.listen], self._dns.pool
         own_name = self._sender_name()
-        self._link = PeerLink(settings.peers, settings.dns.listen, own_name) if settings.peers else None
+        self._link = link
         self._node_monitor = NodeMonitor(self, own_name, settings.dns.listen, lambda: pool.table, self._link)
         self._peer_answers = PeerAnswers(listeners, self._link, self._node_monitor.peer_hosts)
         self._forwarder = Forwarder(self, self._link, self._node_monitor) if self._link else None
@@ -132,6 +131,15 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         if is_due or cycle.plan_digest != self._saved_plan_digest:
             self._saved_plan_digest, self._saved_plan_time = cycle.plan_digest, now
             self._database.save_soon()
+
+    @property
+    def save_error(self) -> str:
+        """Why the latest changes are not on disk, or empty."""
+        return self._database.save_error
+
+    def save_check_results(self) -> None:
+        assert self._dns is not None
+        self._dns.first_answers.save()
 
     def resource_file(self) -> ResourceFile:
         """Return the file that this process serves, for the API."""
@@ -186,24 +194,54 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         assert self._dns is not None
         register_process_metrics(self._registry, "manager", self.name)
         asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, self._sync.watcher.request)
-        await self._sync.prepare()
+        if not self.is_resuming:
+            self.pool.check_secrets()
+            await self._sync.prepare()
         await _register_witness(self.store, self.name)
-        await mark_passes_provisional(self.store, self.name)
+        instance = self._instance()
+        # In a handover, requests wait in the listeners until this process has a plan and is sure to stay.
+        is_handover = self.is_resuming or self.predecessor is not None
         async with AsyncExitStack() as stack:
-            instance = await self._start_http(stack)
-            await self._dns.pool.start(revise_saved=partial(with_ttl_limits, await shortest_ttls(self.store)))
-            stack.push_async_callback(self._dns.pool.close)
-            await self._removed_names.restore(self._dns.pool.table)
+            await self._dns.open(stack)
+            if not is_handover:
+                await self._start_http(stack, instance.token)
+            if self.predecessor is None:
+                await self.pool.start_workers()
+                self.pool.retire_other_workers()
+            await self._removed_names.restore(self.pool.table)
             stack.push_async_callback(self._removed_names.save)
-            await catch_up_plan_time(self.store, time.time())
+            await mark_plan_time(self.store, time.time())  # so that the first checks get the right date
             async with self.supervisor.running(self._tasks()):
-                stack.callback((await serve_instance_discovery(instance)).close)
+                if self.predecessor:
+                    await self._take_over(self.predecessor)
                 await self._until_answering()
+                if is_handover:
+                    await self._start_http(stack, instance.token)
                 if self._link:
-                    await stack.enter_async_context(self._link.serving())
+                    await stack.enter_async_context(self._link.serving(self._listeners))
                 await self._until_small_geoip_file_is_read()
                 _log.info("serving", file=instance.file, dns=",".join(instance.dns), api=instance.api)
-                self._on_ready(instance, self.world)
+                self.on_ready(instance)
+
+    async def _take_over(self, predecessor: Predecessor) -> None:
+        """Start workers beside the predecessor's, with this process's own answers. Raises ConfigError."""
+        has_answers = await self._until_answering(_TAKEOVER_S)
+        if self._sync.errors:
+            raise ConfigError([f"{self._file}: {error}" for error in self._sync.errors])
+        if not has_answers:
+            raise ConfigError([f"no DNS answers were ready after {_TAKEOVER_S:g} s", *self.faults()])
+        self.pool.keeps_workers = True  # after a failure, the predecessor retires them without a loss
+        await self.pool.start_workers(predecessor.dns_sockets)
+        await predecessor.commit()
+        self.pool.keeps_workers = False
+        self.pool.retire_other_workers()
+
+    async def _until_resources_are_planned(self) -> None:
+        await self._sync.loaded.wait()
+        backoff = Backoff(0.005, 0.05)
+        revision = self._follower.world.position.revision
+        while not (self.ready and self._published_world.position.revision >= revision):
+            await backoff.wait()
 
     def _sender_name(self) -> str:
         return node_label(self._settings)
@@ -222,34 +260,36 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         if self._forwarder:
             yield Task("drill heartbeats to peers", self._forwarder.drills.run)
 
-    async def _start_http(self, stack: AsyncExitStack) -> StandaloneInstance:
+    async def _start_http(self, stack: AsyncExitStack, token: str) -> None:
         settings = self._settings
-        address = ports.choose_http_address("--api-listen", settings.api.listen, settings.state_dir)
-        token = load_token(settings.state_dir)
+        assert settings.api.listen is not None
         authenticator = OwnerAuthenticator(token, self._user)
         api = api_application(self, self._registry, authenticator=authenticator, publisher=self._publications)
-        await serve_http(stack, api, address, None)
+        await serve_http(stack, api, self._listeners.copy_of(settings.api.listen), None)
         if settings.health:
-            await serve_http(stack, health_application(self, self._registry), settings.health.listen, None)
+            listener = self._listeners.copy_of(settings.health.listen)
+            await serve_http(stack, health_application(self, self._registry), listener, None)
+
+    def _instance(self) -> StandaloneInstance:
+        settings = self._settings
         return StandaloneInstance(
             file=str(self._file),
             state_dir=str(settings.state_dir),
-            api=str(address),
+            api=str(settings.api.listen),
             dns=tuple(str(ports.reachable_at(address)) for address in settings.dns.listen),
-            token=token,
+            token=load_token(settings.state_dir),
         )
 
-    async def _until_answering(self) -> None:
-        """Wait until the workers serve the file. `gtm status` explains a failure."""
+    async def _until_answering(self, timeout_s: float = _FIRST_ANSWER_S) -> bool:
+        """Wait until the workers serve the file, and return whether they do."""
         with suppress(TimeoutError):
-            async with asyncio.timeout(_FIRST_ANSWER_S):
-                await self._sync.loaded.wait()
+            async with asyncio.timeout(timeout_s):
+                await self._until_resources_are_planned()
                 backoff = Backoff(0.005, 0.05)
-                revision = self._follower.world.position.revision
-                while not (
-                    self._is_latest_plan_served() and self.ready and self.world.position.revision >= revision
-                ):
+                while not self._is_latest_plan_served():
                     await backoff.wait()
+                return True
+        return False
 
     async def _until_small_geoip_file_is_read(self) -> None:
         """Delay only the ready message, and only briefly. DNS already answers."""

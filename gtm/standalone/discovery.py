@@ -68,11 +68,11 @@ def instance_at(state_dir: Path) -> StandaloneInstance | None:
 def running_instances() -> list[StandaloneInstance]:
     """Return this user's instances. Root also gets those of system services, but not those of people."""
     own_uid = os.geteuid()
-    return list(
-        _instances(
-            _socket_name_prefix(), lambda user: user == own_uid or (own_uid == 0 and user not in _LOGIN_USERS)
-        )
+    instances = _instances(
+        _socket_name_prefix(), lambda user: user == own_uid or (own_uid == 0 and user not in _LOGIN_USERS)
     )
+    # At the end of a handover, both processes respond for a moment.
+    return list({(instance.state_dir, instance.token): instance for instance in instances}.values())
 
 
 def instances_in_current_dir(instances: Sequence[StandaloneInstance]) -> list[StandaloneInstance]:

@@ -123,6 +123,8 @@ class FileSync:
         """The resources that came from the file."""
         self.loaded = asyncio.Event()
         """Set after the first attempt to apply the file."""
+        self.errors: Sequence[str] = ()
+        """All errors of the file's current content."""
         self.load_error = ""
         """Why the file's current content is not in effect, or empty."""
 
@@ -159,7 +161,7 @@ class FileSync:
             try:
                 if not await self._load():
                     continue
-                self.load_error = ""
+                self.load_error, self.errors = "", ()
             except ConfigError as error:
                 self._reject(error.faults)
             except (StaleWrite, StoreUnavailable) as error:  # a full disk has its own alert
@@ -249,6 +251,7 @@ class FileSync:
             await self._current_world()
 
     def _reject(self, errors: Sequence[str]) -> None:
+        self.errors = errors
         shown = [error.removeprefix("error: ") for error in errors[:_SHOWN_ERRORS]]
         if len(errors) > len(shown):
             shown.append(f"and {len(errors) - len(shown)} more errors")
@@ -256,6 +259,14 @@ class FileSync:
         self.load_error = ProcessAlert(text, AlertKind.FILE_REJECTED, str(self._path))
         for error in errors:
             _log.error("file_rejected", file=str(self._path), error=error, kept="the last good version")
+
+
+def check_file(resource_file: Path) -> None:
+    """Raise ConfigError for the errors that the file has regardless of the state."""
+    try:
+        _parse(read_resource_file(resource_file), None)
+    except ConfigError as error:
+        raise ConfigError([f"{resource_file}: {message}" for message in error.faults]) from error
 
 
 def _parse(file_text: str, validated: ValidatedResources | None) -> LoadedManifest:

@@ -10,23 +10,44 @@ from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
 
-from gtm.dns.ipc.state_dir import read_worker_pid
+from gtm.manager.settings import StandaloneSettings
 from gtm.model.errors import ConfigError
+from gtm.runtime.sockets import allow_missing_address
 from gtm.settings.address import ListenAddress
+from gtm.standalone.listeners import Listeners
 
 DNS_PORT, API_PORT = 5300, 5380
 _ALTERNATIVES = 50
 
 
-def choose_dns_addresses(
-    configured_addresses: Sequence[ListenAddress], state_dir: Path
+def with_addresses(
+    settings: StandaloneSettings, state_dir: Path, inherited_dns_ports: set[int], listeners: Listeners
+) -> StandaloneSettings:
+    """Return the settings with their final addresses, and bind those for HTTP. Raises ConfigError."""
+    dns = {"listen": _choose_dns_addresses(settings.dns.listen, state_dir, inherited_dns_ports)}
+    if "resolvers" not in settings.dns.model_fields_set:
+        dns["resolvers"] = system_resolvers()
+    api = {"listen": _bind_http_address("--api-listen", settings.api.listen, state_dir, listeners)}
+    resolved = {
+        "state_dir": state_dir,
+        "dns": settings.dns.model_copy(update=dns),
+        "api": settings.api.model_copy(update=api),
+    }
+    if settings.health:
+        health = {"listen": _bind_http_address("health.listen", settings.health.listen, state_dir, listeners)}
+        resolved["health"] = settings.health.model_copy(update=health)
+    return settings.model_copy(update=resolved)
+
+
+def _choose_dns_addresses(
+    configured_addresses: Sequence[ListenAddress], state_dir: Path, inherited_ports: set[int]
 ) -> tuple[ListenAddress, ...]:
     """Return the addresses for DNS. Raises ConfigError.
 
     Workers share their ports, so their own `bind` would not notice another server that shares it too.
     """
     socket_types = (socket.SOCK_DGRAM, socket.SOCK_STREAM)
-    worker_ports = _surviving_worker_ports(state_dir / "dns")
+    worker_ports = inherited_ports | _surviving_worker_ports(state_dir / "dns")
     if not configured_addresses:
         return (_default_address("--listen", DNS_PORT, socket_types, state_dir / "dns.port", worker_ports),)
     return tuple(
@@ -35,14 +56,20 @@ def choose_dns_addresses(
     )
 
 
-def choose_http_address(
-    flag_name: str, configured_address: ListenAddress | None, state_dir: Path
+def _bind_http_address(
+    flag_name: str, address: ListenAddress | None, state_dir: Path, listeners: Listeners
 ) -> ListenAddress:
-    """Return the address for an HTTP listener; by default that of the API. Raises ConfigError."""
-    socket_types = (socket.SOCK_STREAM,)
-    if configured_address is None:
-        return _default_address(flag_name, API_PORT, socket_types, state_dir / "api.port", set())
-    return _require_bindable(flag_name, configured_address, socket_types)
+    """Bind and return the address of an HTTP listener; by default that of the API. Raises ConfigError."""
+    socket_types, inherited_ports = (socket.SOCK_STREAM,), listeners.inherited_ports()
+    if address is None:
+        address = _default_address(flag_name, API_PORT, socket_types, state_dir / "api.port", inherited_ports)
+    elif address.port not in inherited_ports:
+        address = _require_bindable(flag_name, address, socket_types)
+    try:
+        listeners.bind(address)
+    except OSError as error:
+        raise ConfigError([f"{flag_name} {address}: {_describe_bind_error(error, address.port)}"]) from error
+    return address
 
 
 def reachable_at(address: ListenAddress) -> ListenAddress:
@@ -68,7 +95,7 @@ def _default_address(
     first_port: int,
     socket_types: Sequence[socket.SocketKind],
     port_file: Path,
-    surviving_worker_ports: set[int],
+    own_ports: set[int],
 ) -> ListenAddress:
     """Return the first free loopback port. A restart tries its previous port first."""
     ports = list(range(first_port, first_port + _ALTERNATIVES))
@@ -78,7 +105,7 @@ def _default_address(
     for port in ports:
         address = ListenAddress(f"127.0.0.1:{port}")
         with suppress(ConfigError):
-            if port in surviving_worker_ports or _require_bindable(flag_name, address, socket_types):
+            if port in own_ports or _require_bindable(flag_name, address, socket_types):
                 with suppress(OSError):
                     port_file.write_text(f"{port}\n")
                 return address
@@ -98,6 +125,7 @@ def _require_bindable(
                 probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, socket_type == socket.SOCK_STREAM)
                 if probe.family == socket.AF_INET6:
                     probe.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+                allow_missing_address(probe)
                 probe.bind((address.host, port))
                 port = probe.getsockname()[1]
         except OSError as error:
@@ -127,10 +155,9 @@ def _describe_bind_error(error: OSError, port: int) -> str:
 def _surviving_worker_ports(dns_state_dir: Path) -> set[int]:
     """Return the ports of the workers that outlived a killed process. The pool adopts or replaces them."""
     ports = set()
-    for pid_file in dns_state_dir.glob("worker-*.pid"):
+    for pid_file in dns_state_dir.glob("*worker-*.pid"):
         with suppress(OSError, ValueError):
-            slot = int(pid_file.stem.removeprefix("worker-"))
-            pid = read_worker_pid(dns_state_dir, slot)
+            pid = int(pid_file.read_text())
             arguments = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
             if os.fsencode(dns_state_dir) in arguments:
                 ports |= {

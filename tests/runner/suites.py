@@ -96,6 +96,7 @@ _EXTENDED_JOBS = {
     "extended-dashboard": _files("integration/dashboard", "map incidents nodes recovery rollouts"),
     "extended-dns": [
         *_files("integration/standalone", "check_agreement slow_peer load_on_sites drill_name_servers"),
+        *_files("integration/standalone", "replace_often"),
         *_files("integration/dns", "encrypted_abuse"),
         *_files("integration/dns_guides", "delegation lets_encrypt ping"),
     ],

@@ -50,9 +50,9 @@ class Standalone:
         self.program = (sys.executable, "-m", "gtm.cli.app")
         self.process = None
 
-    async def start(self, *flags):
-        with self.log.open("wb") as log:
-            self.process = await asyncio.create_subprocess_exec(
+    async def spawn(self, log_path, *flags):
+        with log_path.open("wb") as log:
+            return await asyncio.create_subprocess_exec(
                 *(*self.program, *self.words, *flags),
                 stdout=log,
                 stderr=log,
@@ -62,8 +62,22 @@ class Standalone:
                     **self.environment,
                 },
             )
+
+    async def start(self, *flags):
+        self.process = await self.spawn(self.log, *flags)
         await until(lambda: "gtm is serving" in self.log.read_text() or self.process.returncode is not None)
         assert self.process.returncode is None, self.log.read_text()
+
+    async def replace(self, *flags):
+        """Start a process with `--replace`, and wait until the previous one has exited."""
+        previous = self.process
+        self.log = self.directory / f"log-after-{previous.pid}"
+        try:
+            await self.start("--replace", *flags)
+        finally:
+            if self.process.returncode is not None:
+                self.process = previous
+        assert await asyncio.wait_for(previous.wait(), 90) == 0
 
     async def stop(self, signal_number=signal.SIGTERM):
         self.process.send_signal(signal_number)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The real systemd restarts a frozen `gtm up`, and leaves a release without keep-alives alone."""
+"""The real systemd replaces `gtm up`, restarts a frozen one, and spares a release without keep-alives."""
 
 import pytest
 
@@ -27,7 +27,7 @@ systemctl start gtm-older gtm-up
 """
 
 
-async def test_the_shipped_unit_restarts_a_frozen_node(tmp_path):
+async def test_the_shipped_unit_replaces_a_node_and_restarts_it_once_frozen(tmp_path):
     async with vms.machines(tmp_path, {"ns1": "192.0.2.10"}) as booted:
         run = booted["ns1"].run
         await run(_INSTALL)
@@ -36,8 +36,13 @@ async def test_the_shipped_unit_restarts_a_frozen_node(tmp_path):
             return (await run("journalctl -u gtm-up")).count("gtm is serving") == count
 
         await until_answered(lambda: starts(1), pause_s=1)
+        first_pid = await run("systemctl show -P MainPID gtm-up")
+        await run("systemctl reload gtm-up")
+        await until_answered(lambda: starts(2), pause_s=1)
+        assert await run("systemctl show -P MainPID gtm-up") not in (first_pid, "0\n")
+        assert await run("systemctl show -P NRestarts gtm-up") == "0\n"
         await run("systemctl kill --kill-who=main --signal=STOP gtm-up")
-        await until_answered(lambda: starts(2), 180, pause_s=1)
+        await until_answered(lambda: starts(3), 180, pause_s=1)
         journal = await run("journalctl -u gtm-up")
         assert "Watchdog timeout (limit 30s)" in journal
         assert "most recent call first" in journal

@@ -1,12 +1,19 @@
 # SPDX-License-Identifier: Apache-2.0
 """Messages on the control socket between the DNS supervisor and its workers."""
 
+import signal
+
 import msgspec
 
 from gtm.model.ids import ErrorText
 
-PROTOCOL = 4
+PROTOCOL = 5
 """The control protocol version. The supervisor replaces workers that use another version."""
+
+RETIRE_SIGNAL = signal.SIGUSR1
+"""Makes a worker stop listening, and exit once its connections have ended. Other releases rely on it."""
+RETIRE_GRACE_S = 5.0
+"""How long a retired worker serves its open connections."""
 
 TypeRcodeDecisionClusterAndCount = tuple[int, int, str, str, int]
 """The labels of a query counter, followed by its value."""
@@ -26,7 +33,7 @@ class WorkerCommand(msgspec.Struct, frozen=True):
     """A supervisor command: status, load (from the attached file descriptor), serial, watch or quit.
 
     `watch` replaces the removed `names` whose queries the worker counts. `share_poller` asks the worker to
-    send its epoll descriptor over the attached socket.
+    send its epoll descriptor over the attached socket, and `share_sockets` its listening sockets.
     """
 
     op: str

@@ -163,7 +163,7 @@ def bind_control(state_dir: Path, worker_index: int) -> socket.socket:
     path = socket_path(state_dir, worker_index)
     path.unlink(missing_ok=True)
     listener = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
-    with _short_socket_path(path) as name:
+    with short_socket_path(path) as name:
         listener.bind(name)
     listener.listen(4)
     listener.setblocking(False)
@@ -183,7 +183,7 @@ def connect_control(state_dir: Path, worker_index: int) -> socket.socket:
     sock = socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET)
     try:
         sock.setblocking(False)
-        with _short_socket_path(socket_path(state_dir, worker_index)) as name:
+        with short_socket_path(socket_path(state_dir, worker_index)) as name:
             sock.connect(name)
     except OSError:
         sock.close()
@@ -192,7 +192,7 @@ def connect_control(state_dir: Path, worker_index: int) -> socket.socket:
 
 
 @contextlib.contextmanager
-def _short_socket_path(path: Path) -> Iterator[str]:
+def short_socket_path(path: Path) -> Iterator[str]:
     """Yield an equivalent path that fits the 108-byte limit of a Unix socket address."""
     directory_fd = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
     try:

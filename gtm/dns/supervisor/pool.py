@@ -5,13 +5,13 @@ The supervisor answers no queries. If it dies, the workers keep serving and the 
 """
 
 import asyncio
-import contextlib
 import fcntl
 import math
 import os
 import socket
 import time
-from collections.abc import Callable, Sequence
+from collections import defaultdict
+from collections.abc import Sequence
 from importlib.util import find_spec
 from pathlib import Path
 from typing import IO, Self
@@ -27,12 +27,12 @@ from gtm.dns.ipc.state_dir import (
     load_table,
     load_tsig_keys,
     renew_cookie_secret,
-    socket_path,
     table_age_s,
     table_in_memory,
 )
 from gtm.dns.protocol.tsig import TsigKeys
 from gtm.dns.supervisor.metrics import WorkerCounters
+from gtm.dns.supervisor.other_workers import kill_after_grace, remove_set_aside_files, retire_other_workers
 from gtm.dns.supervisor.removed_names import RemovedNames
 from gtm.dns.supervisor.table_writer import TableSaver
 from gtm.dns.supervisor.worker_process import WorkerSlot, WorkerUnresponsive
@@ -40,6 +40,7 @@ from gtm.dns.transfer.notify import Notifier
 from gtm.dns.transport.tls import ReloadingCertificate
 from gtm.model.errors import ConfigError
 from gtm.runtime.retry import Backoff
+from gtm.runtime.sockets import close_sockets
 from gtm.runtime.waiting import cancel_and_wait
 
 MAX_STATE_AGE_S = 86400.0
@@ -75,7 +76,11 @@ class WorkerPool:
         self._state_dir = state_dir
         self._max_state_age_s = max_state_age_s
         self._options = options or ServerOptions()
-        self._is_stale = False
+        self._is_too_old = self._has_workers = False
+        self.is_withholding = False
+        """Whether new workers answer SERVFAIL instead of serving the saved table."""
+        self.keeps_workers = False
+        """Whether `close` leaves the workers running, for another supervisor."""
         self._initial_table = initial_table
         self._published: AnswerTable | None = None
         self._saver = TableSaver(state_dir)
@@ -121,27 +126,77 @@ class WorkerPool:
         """The reason why the current table is not saved, or ""."""
         return self._saver.error
 
-    async def start(self, *, revise_saved: Callable[[AnswerTable], AnswerTable] | None = None) -> None:
-        """Lock the addresses, adopt or start every worker, and begin supervision.
-
-        `revise_saved` changes the saved table before the workers get it.
-
-        Raises ConfigError if another supervisor holds an address or the state directory, or if a worker
-        cannot start.
-        """
-        self._lock()
+    async def start(self) -> None:
+        """Serve the saved table. Raises ConfigError, as `open` and `start_workers` do."""
         try:
-            self._check_secrets()
-            if self._initial_table is not None:
-                self._saver.save(self._initial_table, time.monotonic())
-                await self._saver.finish()
-            await self._load_saved_table(revise_saved)
-            await self._start_workers()
+            self.check_secrets()
+            await self.open()
+            await self.start_workers()
         except BaseException:
             await self.close()
             raise
-        self._tasks = [asyncio.create_task(slot.supervise()) for slot in self._slots]
-        self._tasks += [asyncio.create_task(self._renew_secret()), asyncio.create_task(self._saver.run())]
+        self.retire_other_workers()
+
+    async def open(self) -> None:
+        """Lock the addresses and load the saved table. `publish` works from now on. Call `close` in any case.
+
+        Raises ConfigError if another supervisor holds an address or the state directory.
+        """
+        self._lock()
+        cookies = self._options.cookies
+        if cookies.enabled and not cookies.secret_files:
+            renew_cookie_secret(self._state_dir)
+        if self._initial_table is not None:
+            self._saver.save(self._initial_table, time.monotonic())
+            await self._saver.finish()
+        self._load_saved_table()
+        self.is_withholding = self._is_too_old
+        self._tasks = [asyncio.create_task(self._renew_secret()), asyncio.create_task(self._saver.run())]
+
+    async def start_workers(self, inherited: Sequence[socket.socket] = ()) -> None:
+        """Adopt or start every worker, and supervise them. They share out the `inherited` sockets.
+
+        Raises ConfigError if a worker cannot start.
+        """
+        fds_by_address: dict[object, list[int]] = defaultdict(list)
+        for sock in inherited:
+            fds_by_address[sock.type, sock.getsockname()].append(sock.fileno())
+        step = len(self._slots)
+        try:
+            async with self._publish_lock, asyncio.TaskGroup() as group:
+                self._has_workers = True
+                for slot in self._slots:
+                    share = [fd for fds in fds_by_address.values() for fd in fds[slot.index :: step]]
+                    group.create_task(slot.start(share))
+        except* WorkerUnresponsive as group_error:
+            raise ConfigError([str(error) for error in group_error.exceptions]) from group_error
+        for slot in self._slots:
+            self._starts.labels(str(slot.index)).set(slot.starts)
+        self._tasks += [asyncio.create_task(slot.supervise()) for slot in self._slots]
+
+    def retire_other_workers(self) -> None:
+        """Retire the workers of earlier supervisors that this pool has not adopted."""
+        if retired := retire_other_workers(self._state_dir, [slot.pid for slot in self._slots]):
+            self._tasks.append(asyncio.create_task(kill_after_grace(self._state_dir, retired)))
+        remove_set_aside_files(self._state_dir)
+
+    async def copy_sockets(self) -> list[socket.socket]:
+        """Return copies of all workers' listening sockets. Raises WorkerUnresponsive."""
+        sockets: list[socket.socket] = []
+        try:
+            for slot in self._slots:
+                sockets += await slot.copy_sockets()
+        except BaseException:
+            close_sockets(sockets)
+            raise
+        return sockets
+
+    async def serve_saved_table(self) -> None:
+        """Stop withholding the saved table, unless it is older than `max_state_age_s`."""
+        async with self._publish_lock:
+            if self.is_withholding and not self._is_too_old and self._published is not None:
+                self.is_withholding = False
+                await self._sync_workers(self._published, has_table_changed=True)
 
     async def publish(self, table: AnswerTable, *, source_data_age_s: float = 0.0) -> None:
         """Send `table` to all workers, and wait until they report its digest.
@@ -152,19 +207,16 @@ class WorkerPool:
         Raises TimeoutError if a worker is neither updated nor replaced in time; supervision continues.
         """
         async with self._publish_lock:
-            changed = self._published is None or self._is_stale or table.digest != self._published.digest
+            changed = self._published is None or self.is_withholding or table.digest != self._published.digest
             up_to_date_at = time.monotonic() - source_data_age_s
             if changed:
                 self._share_table(table)
             if changed or self.disk_error:
                 self._confirmed_at = up_to_date_at
                 self._saver.save(table, up_to_date_at)
-            self._is_stale = False
+            self.is_withholding = False
             self._published = table
-            async with asyncio.timeout(_PUBLISH_TIMEOUT_S):
-                await asyncio.gather(
-                    *(self._sync_worker(slot, table, has_table_changed=changed) for slot in self._slots)
-                )
+            await self._sync_workers(table, has_table_changed=changed)
             self._publishes.inc()
             if up_to_date_at - self._confirmed_at > self._max_state_age_s / _CONFIRMS_PER_MAX_AGE:
                 self._confirmed_at = up_to_date_at
@@ -174,7 +226,8 @@ class WorkerPool:
 
     async def sync_removed_names(self) -> None:
         """Make the workers count the queries for `removed_names` now, instead of after their next check."""
-        await self.digests()
+        if self._has_workers:
+            await self.digests()
 
     def _share_table(self, table: AnswerTable | None) -> None:
         """Put the table in a memfd for the workers to load."""
@@ -201,13 +254,13 @@ class WorkerPool:
         """Return the workers' PIDs, with 0 for a worker that has not responded yet."""
         return [slot.status.pid if slot.status else 0 for slot in self._slots]
 
-    async def close(self, *, keep_workers: bool = False) -> None:
-        """Stop supervision. Also stop the workers, unless `keep_workers` is set."""
+    async def close(self) -> None:
+        """Stop supervision and the workers, and release the locks."""
         await cancel_and_wait(*self._tasks)
         self._tasks = []
         await self._saver.finish()
         await self.notifier.close()
-        if not keep_workers:
+        if self._has_workers and not self.keeps_workers:
             await asyncio.gather(*(slot.quit() for slot in self._slots))
         for slot in self._slots:
             slot.disconnect()
@@ -244,7 +297,7 @@ class WorkerPool:
             address_lock.close()
         self._locks = []
 
-    def _check_secrets(self) -> None:
+    def check_secrets(self) -> None:
         """Fail at startup on unreadable secrets or keys, before every worker does. Raises ConfigError."""
         cookies = self._options.cookies
         load_tsig_keys([Path(file) for file in self._options.key_files])
@@ -257,8 +310,6 @@ class WorkerPool:
                 raise ConfigError([certificate_error])
         if cookies.enabled and cookies.secret_files:
             load_cookie_secrets([Path(file) for file in cookies.secret_files])
-        elif cookies.enabled:
-            renew_cookie_secret(self._state_dir)
 
     async def _renew_secret(self) -> None:
         """Rotate the generated cookie secret daily, unless secret files are configured."""
@@ -270,46 +321,16 @@ class WorkerPool:
             except OSError as error:
                 _log.warning("dns_cookie_secret_kept", reason=str(error))
 
-    async def _load_saved_table(self, revise_saved: Callable[[AnswerTable], AnswerTable] | None) -> None:
+    def _load_saved_table(self) -> None:
         age_s = table_age_s(self._state_dir)
         try:
             self._published = load_table(self._state_dir)
         except AnswerTableError as error:
             _log.warning("dns_state_unreadable", reason=str(error))
-        if self._published is not None and revise_saved is not None:
-            saved = self._published
-            self._published = revise_saved(saved)
-            if self._published != saved:  # a new worker reads its first table from disk
-                self._saver.save(self._published, time.monotonic() - (age_s or 0.0))
-                await self._saver.finish()
         self._share_table(self._published)
         if self._published is not None and age_s is not None and age_s > self._max_state_age_s:
-            self._is_stale = True
+            self._is_too_old = True
             _log.warning("dns_state_too_old", age_s=round(age_s), limit_s=self._max_state_age_s)
-
-    async def _start_workers(self) -> None:
-        await self._stop_surplus_workers()
-        try:
-            async with asyncio.TaskGroup() as group:
-                for slot in self._slots:
-                    group.create_task(slot.start())
-        except* WorkerUnresponsive as group_error:
-            raise ConfigError([str(error) for error in group_error.exceptions]) from group_error
-        for slot in self._slots:
-            self._starts.labels(str(slot.index)).set(slot.starts)
-
-    async def _stop_surplus_workers(self) -> None:
-        """Stop the extra workers of a previous supervisor that had more slots."""
-        worker_index = len(self._slots)
-        while socket_path(self._state_dir, worker_index).exists():
-            surplus = WorkerSlot(
-                worker_index, self._state_dir, self._listen, lambda *_: None, self._arguments, ""
-            )
-            with contextlib.suppress(WorkerUnresponsive):
-                await surplus.send_command(WorkerCommand("status"))
-            await surplus.quit()
-            socket_path(self._state_dir, worker_index).unlink(missing_ok=True)
-            worker_index += 1
 
     def _arguments(self) -> list[str]:
         arguments = []
@@ -317,7 +338,7 @@ class WorkerPool:
             address = f"[{host}]" if ":" in host else host
             arguments.append(f"--listen={address}:{port}")
         arguments.append(f"--options={self._options.to_text()}")
-        if self._is_stale:
+        if self.is_withholding:
             arguments.append("--stale")
         return arguments
 
@@ -333,7 +354,7 @@ class WorkerPool:
         self._signing_error = status.signing_fault
         self._starts.labels(str(worker_index)).set(self._slots[worker_index].starts)
         table = self._published
-        if table is None or self._is_stale:
+        if table is None or self.is_withholding:
             return None
         if status.digest != table.digest and not status.fault:
             return WorkerCommand("load")
@@ -343,6 +364,14 @@ class WorkerPool:
         if tuple(name for name, _ in status.removed) != watched:
             return WorkerCommand("watch", names=watched)
         return None
+
+    async def _sync_workers(self, table: AnswerTable, *, has_table_changed: bool) -> None:
+        """Raises TimeoutError."""
+        slots = self._slots if self._has_workers else ()
+        async with asyncio.timeout(_PUBLISH_TIMEOUT_S):
+            await asyncio.gather(
+                *(self._sync_worker(slot, table, has_table_changed=has_table_changed) for slot in slots)
+            )
 
     async def _sync_worker(self, slot: WorkerSlot, table: AnswerTable, *, has_table_changed: bool) -> None:
         """Retry until the slot's worker, or its replacement, reports the table's digest."""

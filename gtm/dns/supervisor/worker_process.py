@@ -7,7 +7,7 @@ import os
 import signal
 import socket
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -18,6 +18,7 @@ from gtm.dns.ipc.messages import PROTOCOL, WorkerCommand, WorkerStatus
 from gtm.dns.ipc.state_dir import connect_control, pid_path
 from gtm.dns.supervisor.worker_activity import WorkerActivity
 from gtm.runtime.retry import Backoff
+from gtm.runtime.sockets import receive_sockets
 from gtm.runtime.waiting import until_tick_s
 
 LIVENESS_INTERVAL_S = 0.15
@@ -65,10 +66,28 @@ class WorkerSlot:
         self._sock: socket.socket | None = None
         self._lock = asyncio.Lock()
 
-    async def start(self) -> None:
-        """Adopt a previous supervisor's worker, or start a new one. Raises WorkerUnresponsive."""
+    @property
+    def pid(self) -> int:
+        """The worker's PID, or 0 if there is none yet."""
+        return self._child_pid or (self.status.pid if self.status else 0)
+
+    async def start(self, inherited_fds: Sequence[int] = ()) -> None:
+        """Adopt a previous supervisor's worker, or start one on these sockets. Raises WorkerUnresponsive."""
         if not await self._adopt():
-            await self._start()
+            await self._start(inherited_fds)
+
+    async def copy_sockets(self) -> list[socket.socket]:
+        """Return copies of the worker's listening sockets. Raises WorkerUnresponsive."""
+        try:
+            own_end, worker_end = socket.socketpair(type=socket.SOCK_SEQPACKET | socket.SOCK_NONBLOCK)
+            with own_end, worker_end:
+                async with self._lock:
+                    command = WorkerCommand("share_sockets")
+                    status = await self._exchange(command, LIVENESS_TIMEOUT_S, worker_end.fileno())
+                    self._on_status(self.index, status)
+                return receive_sockets(own_end)
+        except OSError as error:
+            raise WorkerUnresponsive(str(error)) from error
 
     async def supervise(self) -> None:
         """Check liveness until cancelled, and replace an unresponsive worker."""
@@ -167,8 +186,7 @@ class WorkerSlot:
                     socket.send_fds(self._sock, [msgspec.json.encode(command)], [attached_fd])
                 else:
                     await loop.sock_sendall(self._sock, msgspec.json.encode(command))
-            pid = self._child_pid or (self.status.pid if self.status else 0)
-            reply = await receive(self._sock, timeout_s, pid)
+            reply = await receive(self._sock, timeout_s, self.pid)
             if not reply:
                 raise ConnectionResetError("it closed the connection")
             self.status = _STATUS_DECODER.decode(reply)
@@ -199,9 +217,9 @@ class WorkerSlot:
         _log.info("dns_worker_adopted", slot=self.index, pid=status.pid)
         return True
 
-    async def _start(self) -> None:
+    async def _start(self, inherited_fds: Sequence[int] = ()) -> None:
         await self._kill(self._running_worker_pid())
-        child = self._child_pid = self._spawn()
+        child = self._child_pid = self._spawn(inherited_fds)
         self.starts += 1
         deadline = asyncio.get_running_loop().time() + _START_TIMEOUT_S
         backoff = Backoff(0.005, 0.015)  # the worker's socket appears within about 100 ms
@@ -216,20 +234,21 @@ class WorkerSlot:
                 raise WorkerUnresponsive(f"worker {self.index} didn't start; see its standard error output")
             await backoff.wait()
 
-    def _spawn(self) -> int:
+    def _spawn(self, inherited_fds: Sequence[int]) -> int:
         """Spawn a worker in its own session, so that it outlives the supervisor and its terminal.
 
         Raises WorkerUnresponsive if the process cannot be created.
         """
         argv = [sys.executable, "-m", "gtm.dns.worker", "--state-dir", str(self._state_dir)]
         argv += ["--slot", str(self.index), *self._get_arguments()]
-        stdin_from_null = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
+        actions: list[tuple[int | str, ...]] = [(os.POSIX_SPAWN_OPEN, 0, os.devnull, os.O_RDONLY, 0)]
+        for fd_in_worker, fd in enumerate(inherited_fds, max(inherited_fds, default=0) + 1):
+            actions.append((os.POSIX_SPAWN_DUP2, fd, fd_in_worker))
+            argv.append(f"--socket={fd_in_worker}")
         try:
             # If someone has deleted the directory, the worker would have no place for its socket.
             self._state_dir.mkdir(0o700, parents=True, exist_ok=True)
-            spawn = partial(
-                os.posix_spawn, sys.executable, argv, _worker_environment(), file_actions=stdin_from_null
-            )
+            spawn = partial(os.posix_spawn, sys.executable, argv, _worker_environment(), file_actions=actions)
             try:
                 return spawn(setsid=True)
             except NotImplementedError:  # Python was built for an old C library, as conda's is.

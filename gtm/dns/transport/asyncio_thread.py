@@ -18,6 +18,7 @@ from contextlib import suppress
 from ipaddress import ip_address
 from pathlib import Path
 
+from aioquic.asyncio.server import QuicServer
 from aioquic.quic.configuration import QuicConfiguration
 
 from gtm.dns.answer import ResponderSettings, respond
@@ -32,6 +33,7 @@ from gtm.runtime.files.changes import WatchedFiles
 from gtm.runtime.files.pem import load_key_pair, pem_path, read_pem
 
 _HANDSHAKE_TIMEOUT_S = 10.0
+_SETUP_S = 0.05
 
 
 class AsyncioTransportThread:
@@ -58,6 +60,8 @@ class AsyncioTransportThread:
         self._table_and_secrets: tuple[AnswerTable, ResponderSettings] | None = None
         self._draws = itertools.count(random.SystemRandom().randrange(1 << 20))
         self._query_counts: Counter[QueryLabels] = Counter()
+        self._quic_servers: list[QuicServer] = []
+        self._https_servers: list[asyncio.Server] = []
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._run, name="dns-quic-https", daemon=True)
 
@@ -75,6 +79,18 @@ class AsyncioTransportThread:
     def counts(self) -> Iterator[tuple[QueryLabels, int]]:
         """Yield the number of queries answered, by kind."""
         yield from self._query_counts.copy().items()
+
+    def stop_listening(self) -> None:
+        """Keep only the open HTTPS connections. QUIC's share the socket that the next worker reads."""
+        self._loop.call_soon_threadsafe(self._stop_listening)
+
+    def _stop_listening(self) -> None:
+        for quic in self._quic_servers:
+            quic.close()
+        for sock in self._https:
+            self._loop.remove_reader(sock)
+        for server in self._https_servers:  # later, because asyncio drops a connection that it is setting up
+            self._loop.call_later(_SETUP_S, server.close)
 
     def close(self) -> None:
         self._loop.call_soon_threadsafe(self._loop.stop)
@@ -109,11 +125,14 @@ class AsyncioTransportThread:
 
     async def _open(self) -> None:
         for sock in self._quic:
-            await quic_server(self.answer, self._configuration, sock, self._limiter)
+            self._quic_servers.append(
+                await quic_server(self.answer, self._configuration, sock, self._limiter)
+            )
         for sock in self._https:
-            await self._loop.create_server(
+            server = await self._loop.create_server(
                 lambda: HttpsConnection(self.answer, self._limiter),
                 sock=sock,
                 ssl=self._context,
                 ssl_handshake_timeout=_HANDSHAKE_TIMEOUT_S,
             )
+            self._https_servers.append(server)

@@ -34,17 +34,18 @@ async def quic_server(
     configuration: QuicConfiguration,
     sock: socket.socket,
     limiter: ConnectionLimiter,
-) -> None:
-    """Serve on `sock` until the event loop stops. Client addresses are validated with a Retry packet before
+) -> QuicServer:
+    """Serve on `sock` until the result is closed. Client addresses are validated with a Retry packet before
     the handshake (RFC 9000 section 8.1.2).
     """
 
     def connection(quic: QuicConnection, stream_handler: QuicStreamHandler | None = None) -> _DoqConnection:
         return _DoqConnection(answer_query, limiter, quic, stream_handler)
 
-    await asyncio.get_running_loop().create_datagram_endpoint(
+    _, server = await asyncio.get_running_loop().create_datagram_endpoint(
         lambda: QuicServer(configuration=configuration, create_protocol=connection, retry=True), sock=sock
     )
+    return server
 
 
 class _DoqConnection(QuicConnectionProtocol):

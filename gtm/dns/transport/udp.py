@@ -9,6 +9,8 @@ import struct
 from ipaddress import ip_address
 from typing import Protocol
 
+from gtm.runtime.sockets import allow_missing_address
+
 _IP_PKTINFO = 8
 """The Linux value, which Python's socket module does not define."""
 
@@ -99,6 +101,7 @@ def bind_shared_socket(host: str, port: int, socket_type: socket.SocketKind) -> 
             sock.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _RECEIVE_BUFFER)
     if family == socket.AF_INET6:
         sock.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_V6ONLY, 1)
+    allow_missing_address(sock)
     sock.setblocking(False)
     try:
         sock.bind((host, port))

@@ -99,6 +99,8 @@ class AnswerOutput:
         self._background = geography_cache if isinstance(geography_cache, BackgroundGeography) else None
         self._inherited_geography: Geography | None = None
         self._has_served_first_read = False
+        self.is_held = False
+        """While this is set, no table is compiled or published."""
         self.geography_error = ""
         """The error from reading the client map's GeoIP file, or empty."""
         self.digest = ""
@@ -151,6 +153,11 @@ class AnswerOutput:
         if self._geography is None:
             effect = f"clients that match no prefix count as {spec.fallback_locality}"
         return (f"ClientMap: {spec.maxmind} has not been read yet, so {effect}, with the short TTL",)
+
+    def release(self) -> None:
+        """Publish the latest cycle, and all that follow."""
+        self.is_held = False
+        self._request_compile()
 
     def refresh(self) -> None:
         """Schedule a recompile, because the GeoIP data has changed."""
@@ -212,7 +219,7 @@ class AnswerOutput:
         while True:
             await wait_for_event(self._wake, pause_s)
             self._wake.clear()
-            if self._cycle is None:
+            if self._cycle is None or self.is_held:
                 continue
             with log_and_suppress("answer_table_not_published") as outcome:
                 await self._compile_and_publish(self._cycle)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Tells systemd's watchdog that the event loop runs, as sd_notify(3) describes.
+"""Tells systemd that the event loop runs, and which process is the main one, as sd_notify(3) describes.
 
 The shipped unit says `WatchdogSec=infinity`, which leaves the timeout to the process. A release that sends no
 keep-alives is therefore never killed by a newer unit.
@@ -10,26 +10,55 @@ import os
 import socket
 from collections.abc import Mapping
 from contextlib import suppress
+from pathlib import Path
 
 _INFINITY_US = 2**64 - 1
 _DEFAULT_TIMEOUT_US = 30_000_000
 _STARTUP_TIMEOUT_US = 300_000_000
 """Loading thousands of names on a slow machine can hold the event loop for a long time."""
 _KEEP_ALIVES_PER_TIMEOUT = 10
+_SEND_TIMEOUT_S = 5.0
 
 
-async def feed_watchdog(started: asyncio.Event, environment: Mapping[str, str] = os.environ) -> None:
+def main_process_variables(environment: Mapping[str, str]) -> dict[str, str]:
+    """Return what a process needs to act as its service's main process, or nothing if it is not that."""
+    own_pid = str(os.getpid())
+    if "NOTIFY_SOCKET" not in environment or environment.get("WATCHDOG_PID", own_pid) != own_pid:
+        return {}
+    return {name: environment[name] for name in ("NOTIFY_SOCKET", "WATCHDOG_USEC") if name in environment}
+
+
+def is_in_same_service(pid: int) -> bool:
+    """systemd accepts a new main process only from the service's own control group."""
+    try:
+        return Path(f"/proc/{pid}/cgroup").read_text() == Path("/proc/self/cgroup").read_text()
+    except OSError:
+        return False
+
+
+def name_main_process(pid: int, variables: Mapping[str, str]) -> None:
+    """Make `pid` the main process. With `NotifyAccess=main`, only the current one can. Raises OSError."""
+    if variables:
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as sender:
+            sender.settimeout(_SEND_TIMEOUT_S)
+            sender.sendto(f"MAINPID={pid}".encode(), _address(variables))
+
+
+def _address(variables: Mapping[str, str]) -> str:
+    address = variables["NOTIFY_SOCKET"]
+    return f"\0{address[1:]}" if address.startswith("@") else address
+
+
+async def feed_watchdog(started: asyncio.Event, variables: Mapping[str, str]) -> None:
     """Send keep-alives until cancelled. Return at once if the service has no watchdog.
 
-    A longer timeout applies until `started` is set.
+    A longer timeout applies until `started` is set. `variables` come from `main_process_variables`.
     """
-    address, configured = environment.get("NOTIFY_SOCKET", ""), environment.get("WATCHDOG_USEC", "")
-    own_pid = str(os.getpid())
-    is_watched = configured.isdecimal() and environment.get("WATCHDOG_PID", own_pid) == own_pid
-    if not (address and is_watched and int(configured)):
+    configured = variables.get("WATCHDOG_USEC", "")
+    if not (configured.isdecimal() and int(configured)):
         return
     timeout_us = _DEFAULT_TIMEOUT_US if int(configured) >= _INFINITY_US else int(configured)
-    address = f"\0{address[1:]}" if address.startswith("@") else address
+    address = _address(variables)
     # The socket stays open, so that a process without free descriptors is not taken for frozen.
     with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM | socket.SOCK_NONBLOCK) as sender:
         while True:

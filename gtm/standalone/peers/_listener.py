@@ -13,7 +13,6 @@ from contextlib import asynccontextmanager, suppress
 
 from gtm.runtime.retry import Backoff
 from gtm.runtime.waiting import cancel_and_wait
-from gtm.settings.address import ListenAddress
 
 MAX_HANDSHAKES = 64
 _HANDSHAKE_TIMEOUT_S = 10.0
@@ -23,11 +22,10 @@ _ProtocolFactory = Callable[[], asyncio.Protocol]
 
 @asynccontextmanager
 async def listening(
-    address: ListenAddress, context: ssl.SSLContext, protocol_factory: _ProtocolFactory
+    listener: socket.socket, context: ssl.SSLContext, protocol_factory: _ProtocolFactory
 ) -> AsyncIterator[None]:
-    """Pass each authenticated connection to a new protocol. `[::]` includes IPv4. Raises OSError."""
-    family = socket.AF_INET6 if ":" in address.host else socket.AF_INET
-    with socket.create_server(address.pair, family=family, dualstack_ipv6=address.host == "::") as listener:
+    """Pass each authenticated connection to a new protocol. Closes `listener` at the end."""
+    with listener:
         listener.setblocking(False)
         accepting = asyncio.create_task(_accept(listener, context, protocol_factory))
         try:

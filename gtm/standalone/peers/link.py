@@ -23,6 +23,7 @@ from gtm.manager.settings import PeerSettings
 from gtm.model.errors import ConfigError, GtmError
 from gtm.runtime.supervision import log_and_suppress
 from gtm.settings.address import DialAddress, ListenAddress
+from gtm.standalone.listeners import Listeners
 from gtm.standalone.peers._listener import listening
 from gtm.standalone.peers._tls import read_secret, tls_contexts
 
@@ -86,18 +87,24 @@ class PeerLink:
         """Serve `call`. If `handler` raises GtmError, the caller gets its message as a rejection."""
         self._handlers[call] = lambda body: handler(msgspec.json.decode(body, type=request_type))
 
+    def bind(self, listeners: Listeners) -> None:
+        """Bind the addresses for peers. Raises ConfigError."""
+        for address in self._listen:
+            try:
+                listeners.bind(address, may_be_missing=True)
+            except OSError as error:
+                cause = os.strerror(error.errno or 0)
+                raise ConfigError([f"peers.listen: cannot listen on {address}: {cause}"]) from error
+
     @asynccontextmanager
-    async def serving(self) -> AsyncIterator[None]:
-        """Listen for peers. Raises ConfigError if an address cannot be used."""
+    async def serving(self, listeners: Listeners) -> AsyncIterator[None]:
+        """Accept peers on the sockets from `bind`."""
         server = web.Server(self._serve, access_log=None)
         async with AsyncExitStack() as stack:
             stack.push_async_callback(server.shutdown, 1.0)
             for address in self._listen:
-                try:
-                    await stack.enter_async_context(listening(address, self._server_context, server))
-                except OSError as error:
-                    cause = os.strerror(error.errno or 0)
-                    raise ConfigError([f"peers.listen: cannot listen on {address}: {cause}"]) from error
+                listener = listeners.copy_of(address)
+                await stack.enter_async_context(listening(listener, self._server_context, server))
             yield
 
     async def call(

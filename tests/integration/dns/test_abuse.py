@@ -261,7 +261,8 @@ async def test_changed_options_replace_workers_that_were_left_running(tmp_path: 
     await first.start()
     await first.publish(table())
     pid = first.pids()[0]
-    await first.close(keep_workers=True)
+    first.keeps_workers = True
+    await first.close()
     again = ServerOptions(nsid="after")
     async with WorkerPool([("127.0.0.1", port)], 1, tmp_path, CollectorRegistry(), options=again) as pool:
         assert pool.pids()[0] != pid

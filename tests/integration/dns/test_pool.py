@@ -228,7 +228,8 @@ async def test_workers_keep_serving_without_a_supervisor_and_are_adopted(port: i
     await first.start()
     await first.publish(table())
     pids = first.pids()
-    await first.close(keep_workers=True)
+    first.keeps_workers = True
+    await first.close()
     assert addresses(await ask(port)) == ["203.0.113.11"]
     async with pool_at(port, tmp_path, workers=1) as second:
         assert second.pids()[0] == pids[0]
@@ -322,7 +323,8 @@ async def test_an_adopted_worker_keeps_serving_a_table_past_the_age_limit(port: 
     first = pool_at(port, tmp_path, workers=1)
     await first.start()
     await first.publish(table())
-    await first.close(keep_workers=True)
+    first.keeps_workers = True
+    await first.close()
     old = time.time() - 1000
     os.utime(tmp_path / TABLE_FILE, (old, old))
     async with pool_at(port, tmp_path, workers=1, max_state_age_s=900):

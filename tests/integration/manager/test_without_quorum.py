@@ -4,10 +4,12 @@
 import asyncio
 from contextlib import AsyncExitStack
 
+import dns.asyncquery
 import dns.exception
 import pytest
 from aiohttp import web
 
+from gtm.manager.outputs.first_answers import STOP_FILE
 from gtm.model.document import GlobalService, Witness
 from gtm.model.ids import DocumentKey
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
@@ -15,6 +17,7 @@ from gtm.store import codec, keys
 from gtm.store.protocol import Delete, Put
 from tests.integration.manager.stage import ADDRESSES, HOST, WEB, Node, Stage, addresses, started
 from tests.support.ports import free_port
+from tests.support.query_stream import QueryStream
 from tests.support.tcp_proxy import TcpProxy
 from tests.support.waiting import until, until_answered
 
@@ -246,3 +249,22 @@ async def test_a_dead_cluster_stays_out_when_etcd_fails_too(stage: Stage, sites)
             return saved.exists() and '"us":{"gw-0"' in saved.read_text()
 
         await until_answered(stays_away, 90)
+
+
+@pytest.mark.own_etcd
+@pytest.mark.parametrize("has_etcd", [True, False])
+async def test_no_answer_after_a_reboot_names_a_site_that_died_meanwhile(stage: Stage, sites, has_etcd):
+    eu, _ = sites
+    await use_targets(stage, eu.port)
+    await stage.store.commit([], [Delete(keys.document(DocumentKey("Witness", "", "m2")))])
+    node = dns_node(stage, "m1")
+    async with run(node):
+        await answers(stage, node, EU)
+    (node.state / STOP_FILE).unlink()
+    eu.down = True
+    if not has_etcd:
+        await stage.etcd.members[0].kill()
+    stream = QueryStream(node.dns, 1, [dns.asyncquery.tcp], host=HOST)
+    async with stream.running(), run(node):
+        await until(lambda: stream.outcomes[US] > 50)
+    assert set(stream.outcomes) - {"lost", "SERVFAIL"} == {US}

@@ -4,7 +4,7 @@
 import asyncio
 import secrets
 import ssl
-from contextlib import AsyncExitStack, closing
+from contextlib import AsyncExitStack, asynccontextmanager, closing
 
 import aiohttp
 import pytest
@@ -12,6 +12,7 @@ import pytest
 from gtm.manager.settings import PeerSettings
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.settings.address import ListenAddress
+from gtm.standalone.listeners import Listeners
 from gtm.standalone.peers._listener import MAX_HANDSHAKES
 from gtm.standalone.peers._tls import read_secret, tls_contexts
 from gtm.standalone.peers.link import Empty, PeerLink
@@ -32,6 +33,13 @@ class Node:
         self.link, self.calls = PeerLink(settings, (), name), 0
         self.link.offer("name", Empty, self._name)
 
+    @asynccontextmanager
+    async def serving(self):
+        with closing(Listeners()) as listeners:
+            self.link.bind(listeners)
+            async with self.link.serving(listeners):
+                yield
+
     async def _name(self, _request):
         self.calls += 1
         return self.link.name
@@ -49,7 +57,7 @@ def pair(tmp_path, second_secret=SECRET, host="127.0.0.1"):
 @pytest.mark.parametrize("host", ["127.0.0.1", "localhost"])
 async def test_a_list_that_includes_the_node_itself_calls_only_the_other(tmp_path, host):
     a, b = pair(tmp_path, f"{SECRET}\r\n", host)
-    async with a.link.serving(), b.link.serving():
+    async with a.serving(), b.serving():
         assert [(reply.name, reply.value, reply.error) for reply in await a.ask()] == [("b", "b", "")]
     assert (a.calls, b.calls, len(a.link.addresses)) == (0, 1, 1)
 
@@ -70,7 +78,7 @@ async def test_a_node_that_cannot_reach_its_own_listed_address_learns_it_from_a_
         with closing(inner_writer):
             await asyncio.gather(copy(reader, inner_writer), copy(inner_reader, writer))
 
-    async with a.link.serving(), b.link.serving():
+    async with a.serving(), b.serving():
         async with StreamServer(translate, *ListenAddress(public).pair):
             await b.ask()
         assert [reply.value for reply in await a.ask()] == ["b"]
@@ -78,7 +86,7 @@ async def test_a_node_that_cannot_reach_its_own_listed_address_learns_it_from_a_
 
 async def test_with_another_secret_neither_node_is_called(tmp_path):
     a, b = pair(tmp_path, secrets.token_hex(32))
-    async with a.link.serving(), b.link.serving():
+    async with a.serving(), b.serving():
         for reply in (*await a.ask(), *await b.ask()):
             assert "has another secret" in reply.error
     assert (a.calls, b.calls) == (0, 0)
@@ -89,7 +97,7 @@ async def test_a_client_without_the_secret_gets_no_response(tmp_path, has_certif
     a, b = pair(tmp_path)
     context = tls_contexts(b"another")[1] if has_certificate else ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-    async with b.link.serving(), aiohttp.ClientSession() as session:
+    async with b.serving(), aiohttp.ClientSession() as session:
         with pytest.raises(aiohttp.ClientError):
             await session.post(f"https://{a.link.addresses[0]}/v1/name", data=b"{}", ssl=context)
     assert b.calls == 0
@@ -121,7 +129,7 @@ async def test_each_failure_names_its_cause(tmp_path):
 
     b.link.offer("reject", Empty, reject)
     assert "refused the connection" in (await a.ask())[0].error
-    async with b.link.serving():
+    async with b.serving():
         assert "upgrade both nodes" in (await a.ask("newer"))[0].error
         (reply,) = await a.ask("reject")
         assert (reply.error, reply.is_rejection) == ("rejected it: overrides are locked", True)
@@ -129,7 +137,7 @@ async def test_each_failure_names_its_cause(tmp_path):
 
 async def test_idle_connections_are_bounded_and_keep_no_peer_out(tmp_path):
     a, b = pair(tmp_path)
-    async with b.link.serving(), AsyncExitStack() as stack:
+    async with b.serving(), AsyncExitStack() as stack:
         readers = []
         for _ in range(MAX_HANDSHAKES + 1):
             reader, writer = await asyncio.open_connection(*a.link.addresses[0].split(":"))

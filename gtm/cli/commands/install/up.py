@@ -5,6 +5,8 @@ import asyncio
 import os
 import signal
 import sys
+from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from typing import Annotated
 
@@ -12,18 +14,16 @@ import typer
 import uvloop
 
 from gtm.cli.commands.install.init import DEFAULT_FILE
-from gtm.cli.output import emit, sync_command
+from gtm.cli.output import EXIT_USAGE, emit, sync_command
 from gtm.manager.settings import StandaloneSettings
 from gtm.model.world import World
 from gtm.runtime.telemetry.log import configure_daemon_logging
 from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
-from gtm.runtime.telemetry.watchdog import feed_watchdog
-from gtm.runtime.waiting import cancel_and_wait
 from gtm.settings.address import ListenAddress
 from gtm.settings.load import load_settings, log_ignored_variables
 from gtm.settings.yaml_parser import Raw
-from gtm.standalone.app import run_standalone
 from gtm.standalone.discovery import StandaloneInstance
+from gtm.standalone.process import run_standalone
 from gtm.standalone.state_dir import TOKEN
 
 
@@ -65,6 +65,12 @@ def up(
     config: Annotated[
         Path | None, typer.Option("--config", "-c", metavar="FILE", help="A file with further settings.")
     ] = None,
+    replace: Annotated[
+        bool, typer.Option("--replace", help="Take over from the running process without losing a query.")
+    ] = False,
+    detach: Annotated[
+        bool, typer.Option("--detach", help="Return once DNS answers, and keep running in the background.")
+    ] = False,
 ) -> None:
     """Run DNS failover from one file: health checks, DNS server, API and dashboard, without etcd.
 
@@ -87,25 +93,39 @@ def up(
         **{name: str(path.absolute()) for name, path in paths.items() if path},
     }
     settings = load_settings(StandaloneSettings, config, os.environ, flag_values_by_path=flags)
+    report_ready = _detach() if detach else lambda: None
     configure_daemon_logging(settings.log.level, use_json=settings.log.json_lines)
     log_ignored_variables(StandaloneSettings, os.environ)
     tune_interpreter_for_latency()
-    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
-        runner.run(_run_with_watchdog(settings, file))
-
-
-async def _run_with_watchdog(settings: StandaloneSettings, file: Path) -> None:
-    serving = asyncio.Event()
 
     def on_ready(instance: StandaloneInstance, world: World) -> None:
-        serving.set()
         _print_addresses(instance, world)
+        report_ready()
 
-    watchdog = asyncio.create_task(feed_watchdog(serving))
-    try:
-        await run_standalone(settings, file, on_ready)
-    finally:
-        await cancel_and_wait(watchdog)
+    with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:
+        runner.run(run_standalone(settings, file, on_ready, replace=replace))
+
+
+def _detach() -> Callable[[], None]:
+    """Continue in a background process. The foreground one exits when that calls the result, or ends.
+
+    The second fork makes systemd the parent, before it is told that this is the service's main process.
+    """
+    read_end, write_end = os.pipe()
+    if child := os.fork():
+        os.close(write_end)
+        os.waitpid(child, 0)
+        os._exit(0 if os.read(read_end, 1) else EXIT_USAGE)
+    os.close(read_end)
+    os.setsid()
+    if os.fork():
+        os._exit(0)
+
+    def report_ready() -> None:
+        with suppress(OSError), open(write_end, "wb") as pipe:
+            pipe.write(b"1")
+
+    return report_ready
 
 
 def _print_addresses(instance: StandaloneInstance, world: World) -> None:

@@ -1,0 +1,155 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Decides when a starting DNS node or `gtm up` may answer.
+
+Invariant: no answer comes from a plan that lacks the resources, or a recent check of each address. Until
+there is such a plan, the workers serve the saved table if it is recent, and otherwise SERVFAIL.
+"""
+
+import asyncio
+import time
+from collections.abc import Awaitable, Callable, Mapping
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from gtm.dns.supervisor.pool import WorkerPool
+from gtm.health.target_quorum import with_provisional_passes
+from gtm.manager.outputs.dns import AnswerOutput
+from gtm.model.ids import ServiceKey
+from gtm.model.vote import TargetVotes
+from gtm.model.world import World
+from gtm.monitor.witness.loop import WitnessLoop
+from gtm.runtime.files.atomic import replacing
+from gtm.runtime.retry import Backoff
+from gtm.runtime.waiting import cancel_and_wait
+
+RECENT_S = 10.0
+"""How long after a stop its check results still count. This covers a restart."""
+STOP_FILE = "last-stop.json"
+_PLAN_TIMEOUT_S = 10.0
+_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+
+
+class _Stop(msgspec.Struct, frozen=True):
+    """The check results at a stop. The wall clock may be wrong after a boot, so it dates nothing here."""
+
+    boot_id: str
+    uptime_s: float
+    votes: dict[str, TargetVotes]
+
+
+class FirstAnswers:
+    """Holds back `answers` at the start, and saves the check results at a stop for the next start."""
+
+    def __init__(
+        self, node_name: str, state_dir: Path, witness: WitnessLoop, pool: WorkerPool, answers: AnswerOutput
+    ) -> None:
+        self._name = node_name
+        self._path = state_dir / STOP_FILE
+        self._witness = witness
+        self._pool = pool
+        self._answers = answers
+        self._has_saved_votes = False
+        answers.is_held = True
+
+    def restore(self) -> bool:
+        """Give the checker the results of the last stop, if they are recent. Return whether they are."""
+        votes = take_recent_votes(self._path)
+        if votes is not None:
+            self._witness.checker.saved_votes = votes
+            self._has_saved_votes = True
+        self.distrust_old_passes()
+        return votes is not None
+
+    def distrust_old_passes(self) -> None:
+        """Let the first check overrule an old pass. Call this after each change of the state."""
+        world, checker = self._witness.stored_world(), self._witness.checker
+        if self._has_saved_votes or not world.documents:
+            return
+        self._has_saved_votes = True
+        for key, service in world.global_services().items():
+            vote = checker.saved_votes.get(key) or _vote_of(world, key, self._name)
+            if vote and service.spec.health_check:
+                targets = with_provisional_passes(vote).targets
+                checker.saved_votes[key] = msgspec.structs.replace(vote, targets=targets)
+
+    def save(self) -> None:
+        """Save the results at a stop. Without them, the next start waits for its first checks."""
+        if not self._answers.is_held:
+            save_votes(self._path, self._witness.checker.votes_to_save())
+
+    async def run(
+        self,
+        until_loaded: Callable[[], Awaitable[None]],
+        get_planned_world: Callable[[], World],
+        is_store_connected: Callable[[], bool],
+        cannot_plan: Callable[[], bool],
+    ) -> None:
+        """Release the answers once they are safe. A node that cannot build any serves its saved table."""
+        fallback = asyncio.create_task(self._serve_saved_if(cannot_plan))
+        try:
+            await until_loaded()
+            await self._witness.checker.wait_for_first_checks()
+            with suppress(TimeoutError):
+                async with asyncio.timeout(_PLAN_TIMEOUT_S):
+                    await self._until_votes_are_planned(get_planned_world, is_store_connected)
+            self._answers.release()
+            await fallback
+        finally:
+            await cancel_and_wait(fallback)
+
+    async def _until_votes_are_planned(
+        self, get_planned_world: Callable[[], World], is_store_connected: Callable[[], bool]
+    ) -> None:
+        """Without etcd, the node's own results narrow its answers instead."""
+        unplanned = set(self._witness.checker.votes())
+        backoff = Backoff(0.005, 0.05)
+        while unplanned:
+            await backoff.wait()
+            if self._witness.write_failing or not is_store_connected():
+                return
+            world, votes = get_planned_world(), self._witness.checker.votes()
+            unplanned = {
+                key
+                for key in unplanned & votes.keys()
+                if votes[key].targets != (_vote_of(world, key, self._name) or TargetVotes()).targets
+            }
+
+    async def _serve_saved_if(self, cannot_plan: Callable[[], bool]) -> None:
+        backoff = Backoff(0.01, 0.25)
+        while self._pool.is_withholding:
+            if cannot_plan() or self._answers.error:
+                await self._pool.serve_saved_table()
+                return
+            await backoff.wait()
+
+
+def save_votes(path: Path, votes: Mapping[ServiceKey, TargetVotes]) -> None:
+    """Save the votes with the time of the stop. Errors are ignored, because the next start then checks."""
+    with suppress(OSError), replacing(path, f"{path.stem}.new") as temporary:
+        stop = _Stop(_BOOT_ID.read_text(), _uptime_s(), {str(key): vote for key, vote in votes.items()})
+        temporary.write_bytes(msgspec.json.encode(stop))
+
+
+def take_recent_votes(path: Path) -> dict[ServiceKey, TargetVotes] | None:
+    """Return the votes if they were saved in this boot, at most `RECENT_S` ago.
+
+    The file is removed, because the next results outdate it even if this process then crashes.
+    """
+    with suppress(OSError, ValueError, msgspec.DecodeError):
+        content = path.read_bytes()
+        path.unlink()
+        stop = msgspec.json.decode(content, type=_Stop)
+        if stop.boot_id == _BOOT_ID.read_text() and 0 <= _uptime_s() - stop.uptime_s <= RECENT_S:
+            return {ServiceKey.parse(key): vote for key, vote in stop.votes.items()}
+    return None
+
+
+def _uptime_s() -> float:
+    """Return the time since the boot, including any time for which the machine was suspended."""
+    return time.clock_gettime(time.CLOCK_BOOTTIME)
+
+
+def _vote_of(world: World, service: ServiceKey, witness_name: str) -> TargetVotes | None:
+    return world.target_votes[service].get(witness_name) if service in world.target_votes else None

@@ -1,0 +1,253 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The life of a `gtm up` process: it may take over from another, serves, and stops or hands over.
+
+gtm.standalone.handover has the protocol. A process that resumes after a failed handover opens its state
+again, as at a restart, and adopts its own workers.
+"""
+
+import asyncio
+import os
+import signal
+from collections.abc import Callable, Mapping
+from contextlib import ExitStack, closing, suppress
+from pathlib import Path
+
+import structlog
+
+from gtm.dns.supervisor.other_workers import set_workers_aside, take_workers_back
+from gtm.dns.supervisor.worker_process import WorkerUnresponsive
+from gtm.manager.settings import StandaloneSettings
+from gtm.model.errors import ConfigError
+from gtm.model.world import World
+from gtm.runtime.retry import Backoff
+from gtm.runtime.sockets import close_sockets
+from gtm.runtime.telemetry import watchdog
+from gtm.runtime.waiting import cancel_and_wait, stop_tasks
+from gtm.standalone import ports
+from gtm.standalone.app import StandaloneApp, make_peer_link, open_store
+from gtm.standalone.discovery import StandaloneInstance, instance_at, serve_instance_discovery
+from gtm.standalone.file_sync import check_file
+from gtm.standalone.handover import VERSION, Connection, HandoverListener, Message, Predecessor
+from gtm.standalone.listeners import Listeners
+from gtm.standalone.state_dir import prepare_state_dir
+from gtm.store.sqlite import SqliteStore
+
+_LOCK_TIMEOUT_S = 30.0
+
+_log = structlog.get_logger()
+
+OnReady = Callable[[StandaloneInstance, World], None]
+
+
+async def run_standalone(
+    settings: StandaloneSettings, resource_file: Path, on_ready: OnReady, *, replace: bool
+) -> None:
+    """Serve `resource_file` until SIGTERM, SIGINT or a handover. Calls `on_ready` once DNS answers.
+
+    Raises ConfigError if the state directory, an address or the first version of the file is unusable.
+    """
+    state_dir = prepare_state_dir(settings.state_dir)
+    with ExitStack() as stack:
+        if predecessor := Predecessor.find(state_dir):
+            stack.enter_context(closing(predecessor))
+            if not replace:
+                fix = "add --replace to take over from it, or use another state directory"
+                raise ConfigError([f"{state_dir}: is in use by another process ({predecessor.pid}); {fix}"])
+        elif await asyncio.to_thread(instance_at, state_dir):
+            cause = "is still starting, or its release has no handover" if replace else "is running"
+            fix = "restart it instead" if replace else "stop it, or use another state directory"
+            raise ConfigError([f"{state_dir}: is in use by another process, which {cause}; {fix}"])
+        process = None
+        try:
+            if predecessor:
+                check_file(resource_file)
+                await predecessor.ask_for_sockets()
+            listeners = stack.enter_context(closing(Listeners(predecessor.listeners if predecessor else ())))
+            dns_ports = {sock.getsockname()[1] for sock in predecessor.dns_sockets} if predecessor else set()
+            settings = ports.with_addresses(settings, state_dir, dns_ports, listeners)
+            process = _Process(settings, resource_file, listeners, on_ready, predecessor)
+            await process.run()
+        except ConfigError as error:
+            if predecessor and not (process and process.has_served):
+                outcome = f"process {predecessor.pid} was not replaced"
+                raise ConfigError([*error.faults, outcome]) from error
+            raise
+
+
+class _Process:
+    """Runs one `StandaloneApp` at a time. `settings` has the final state directory and addresses."""
+
+    def __init__(
+        self,
+        settings: StandaloneSettings,
+        resource_file: Path,
+        listeners: Listeners,
+        on_ready: OnReady,
+        predecessor: Predecessor | None,
+    ) -> None:
+        self._settings = settings
+        self._file = resource_file
+        self._listeners = listeners
+        self._on_ready = on_ready
+        self._predecessor = predecessor
+        self._systemd: Mapping[str, str] = (
+            predecessor.environment if predecessor else watchdog.main_process_variables(os.environ)
+        )
+        self._link = make_peer_link(settings)
+        if self._link:
+            self._link.bind(listeners)
+        listeners.close_unused()
+        self._app: StandaloneApp | None = None
+        self._serving: asyncio.Task[None] | None = None
+        self._is_ready, self._is_main, self._should_stop = asyncio.Event(), asyncio.Event(), asyncio.Event()
+        self._has_state = self._is_replaced = False
+        self._error: BaseException | None = None
+        self._instance: StandaloneInstance | None = None
+        self.has_served = False
+
+    async def run(self) -> None:
+        loop = asyncio.get_running_loop()
+        for signal_number in (signal.SIGTERM, signal.SIGINT):
+            loop.add_signal_handler(signal_number, self._should_stop.set)
+        if self._predecessor:
+            await self._predecessor.ask_for_state()
+        else:
+            self._is_main.set()
+        self._start_app()
+        tasks = [asyncio.create_task(self._feed_watchdog()), asyncio.create_task(self._serve_successors())]
+        tasks[1].add_done_callback(self._stop_on_error)
+        try:
+            await self._should_stop.wait()
+            _log.info("stopping", name=self._settings.name)
+        finally:
+            await cancel_and_wait(*tasks)
+            await self._stop_app()
+        if self._error:
+            raise self._error
+        if self._predecessor and not self.has_served:
+            raise ConfigError(["stopped by a signal during the handover"])
+
+    def _stop_on_error(self, task: asyncio.Task[None]) -> None:
+        if not task.cancelled() and (error := task.exception()):
+            self._error = self._error or error
+            self._should_stop.set()
+
+    def _start_app(self) -> None:
+        self._serving = asyncio.create_task(self._serve())
+        self._serving.add_done_callback(self._stop_on_error)
+
+    async def _stop_app(self) -> None:
+        self._has_state = False
+        if self._serving:
+            await stop_tasks([self._serving])
+
+    async def _serve(self) -> None:
+        store = await self._open_store()
+        try:
+            self._app = StandaloneApp(self._settings, store, self._file, self._listeners, self._link)
+            self._app.on_ready = self._announce
+            self._app.is_resuming = self.has_served
+            self._app.predecessor = None if self.has_served else self._predecessor
+            await self._app.serve()
+        finally:
+            await store.close()
+
+    async def _open_store(self) -> SqliteStore:
+        """A successor that was killed may hold the database's lock a moment longer than its connection."""
+        loop, backoff = asyncio.get_running_loop(), Backoff(0.01, 0.5)
+        deadline = loop.time() + _LOCK_TIMEOUT_S
+        while True:
+            try:
+                return open_store(self._settings)
+            except ConfigError:
+                if not self.has_served or loop.time() > deadline:
+                    raise
+            await backoff.wait()
+
+    def _announce(self, instance: StandaloneInstance) -> None:
+        self._instance, self._has_state, self.has_served = instance, True, True
+        self._is_main.set()
+        self._is_ready.set()
+
+    async def _feed_watchdog(self) -> None:
+        await self._is_main.wait()
+        await watchdog.feed_watchdog(self._is_ready, self._systemd)
+
+    async def _serve_successors(self) -> None:
+        """Commands keep finding this process while it hands over, and wait for whichever process serves."""
+        await self._is_ready.wait()
+        assert self._app is not None
+        assert self._instance is not None
+        with ExitStack() as stack:
+            stack.enter_context(closing(await serve_instance_discovery(self._instance)))
+            try:
+                listener = HandoverListener(self._settings.state_dir)
+            except OSError as error:  # a full disk
+                _log.error("replace_unavailable", reason=str(error), remedy="fix the cause, and restart")
+                self._on_ready(self._instance, self._app.world)
+                await self._should_stop.wait()
+                return
+            stack.callback(lambda: listener.close(is_replaced=self._is_replaced))
+            self._on_ready(self._instance, self._app.world)
+            await listener.run(self._hand_over)
+
+    async def _hand_over(self, successor: Connection) -> None:
+        """Raises OSError or ConfigError if the successor gives up while this process still has the state."""
+        assert self._app is not None
+        if reason := self._why_not_now(successor):
+            successor.reject(reason)
+            return
+        try:
+            dns_sockets = await self._app.pool.copy_sockets()
+        except WorkerUnresponsive as error:
+            successor.reject(f"a DNS worker of the running process does not respond ({error}); try again")
+            return
+        try:
+            successor.send(Message("offer", versions=(VERSION,), environment=dict(self._systemd)))
+            successor.send_sockets([sock.fileno() for sock in dns_sockets])
+            successor.send_sockets(self._listeners.fds())
+        finally:
+            close_sockets(dns_sockets)
+        await successor.receive("release")
+        await self._release(self._app, successor)
+
+    def _why_not_now(self, successor: Connection) -> str:
+        if not self._has_state:
+            return "the running process is resuming after a failed handover; try again"
+        if self._systemd and not watchdog.is_in_same_service(successor.pid):
+            return "the running process belongs to a systemd service; run `systemctl reload` for it instead"
+        return self._unsaved_state()
+
+    def _unsaved_state(self) -> str:
+        error = self._app.save_error if self._app else ""
+        return error and f"the running process cannot save its state, so changes would be lost: {error}"
+
+    async def _release(self, app: StandaloneApp, successor: Connection) -> None:
+        """Give up the state, and then exit or resume. The workers answer meanwhile."""
+        _log.info("handing_over", to_pid=successor.pid)
+        workers_dir = self._settings.state_dir / "dns"
+        app.pool.keeps_workers = True
+        await self._stop_app()
+        try:
+            if reason := self._unsaved_state():
+                raise ConfigError([reason])
+            set_workers_aside(workers_dir)
+            successor.send(Message("released"))
+            await successor.receive("commit")
+            watchdog.name_main_process(successor.pid, self._systemd)
+        except (OSError, ConfigError) as error:
+            reason = str(error) or "the new process did not respond"
+            _log.error("handover_failed", to_pid=successor.pid, reason=reason, kept="this process")
+            successor.reject(reason)
+            if isinstance(error, TimeoutError):
+                successor.kill_peer()
+            await successor.until_closed()
+            with suppress(OSError):
+                take_workers_back(workers_dir, app.pool.pids())
+            app.save_check_results()  # the successor has taken the saved ones
+            self._start_app()
+        else:
+            self._is_replaced = True
+            self._should_stop.set()
+            _log.info("handed_over", to_pid=successor.pid)
+            successor.send(Message("committed"))
