@@ -14,8 +14,8 @@ from tests.benchmarks import targets
 @pytest.mark.parametrize(
     ("row", "result", "verdict", "code"),
     [
-        ("dns_tcp", {"dns_tcp": 0.9, "dns_tcp_cpu": 1.5}, "met (CPU per query: 1.50)", 0),
-        ("dns_tcp", {"dns_tcp": 0.89}, "missed", 0),
+        ("dns_tcp", {"dns_tcp": 1.5, "dns_tcp_cpu": 1.5}, "met (CPU per query: 1.50)", 0),
+        ("dns_tcp", {"dns_tcp": 1.49}, "missed", 0),
         ("fanout_p99", {"fanout_p99": 1.9}, "met", 0),
         ("xds_fanout", {"fanout_p99": 2.1}, "missed", 0),
         ("dns_tcp", {"dns_udp": 1.0}, "not measured: dns_peers did not return this ratio", 1),

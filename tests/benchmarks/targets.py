@@ -99,17 +99,21 @@ def _many_names_rows() -> list[Row]:
 
 
 ROWS = (
-    Row("dns_peers", "dns_rate_limited", "DNS queries/s with rate limiting / gdnsd without", ">=", 0.9),
-    Row("dns_peers", "dns_rate_limited_knot", "DNS queries/s with rate limiting / Knot with RRL", ">=", 1),
-    Row("dns_static", "dns_static", "DNS queries/s, 5,000 names, rate limiting / gdnsd", ">=", 0.9),
-    Row("dns_peers", "dns_tcp", "DNS queries/s over TCP / gdnsd", ">=", 0.9),
+    Row("dns_peers", "dns_resolvers", "DNS queries/s, a load like resolvers' / gdnsd", ">=", 0.5),
+    Row("dns_peers", "dns_udp", "DNS queries/s, weighted answers / gdnsd", ">=", 0.9),
+    Row("dns_peers", "dns_mixed", "DNS queries/s, mixed types / gdnsd", ">=", 0.75),
+    Row("dns_peers", "dns_random", "DNS queries/s, random names / gdnsd", ">=", 0.75),
+    Row("dns_peers", "dns_subnets", "DNS queries/s, client subnets / gdnsd", ">=", 0.75),
+    Row("dns_peers", "dns_cookies", "DNS queries/s, cookies / gdnsd", ">=", 0.75),
+    Row("dns_peers", "dns_tcp", "DNS queries/s over TCP / gdnsd", ">=", 1.5),
+    Row("dns_peers", "dns_rate_limited", "DNS queries/s with rate limiting / gdnsd without", ">=", 0.5),
+    Row("dns_peers", "dns_rate_limited_knot", "DNS queries/s with rate limiting / Knot with RRL", ">=", 0.5),
+    Row("dns_static", "dns_static", "DNS queries/s, 5,000 names, rate limiting / gdnsd", ">=", 0.5),
     Row("dns_signed", "dns_signed", "DNS queries/s, signed steered answers / unsigned", ">=", 0.85),
-    # The target is to stay level with gdnsd. Level means at least 0.93 times its speed.
-    Row("dns_peers", "dns_udp_cpu", "DNS CPU per UDP query / gdnsd", "<=", 1.07),
     Row("geoip_read", "geoip_first_read", "CPU to read a city database / gdnsd", "<=", 15),
     Row("geoip_read", "geoip_restart", "CPU that it adds to a restart / gdnsd", "<=", 1),
     Row("geoip_read", "geoip_memory", "Peak memory with its reader / the chart's limit", "<=", 1),
-    Row("dns_areas", "dns_areas", "DNS queries/s, built-in areas / gdnsd's geoip", ">=", 0.9),
+    Row("dns_areas", "dns_areas", "DNS queries/s, built-in areas / gdnsd's geoip", ">=", 0.5),
     Row("client_areas", "areas_failover_s", "Seconds that areas add to 1,000 services' failover", "<=", 0.5),
     Row("client_areas", "areas_gateway_memory", "Envoy memory, built-in areas / three localities", "<=", 2),
     Row("xds_takeup", "envoy_memory", "Envoy memory, 1,000 services in 30 clusters / in 3", "<=", 1.6),

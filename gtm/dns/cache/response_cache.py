@@ -68,8 +68,8 @@ class ResponseCache:
 
     def __len__(self) -> int:
         """Return the number of entries, forms and askers."""
-        by_transport = (*self._forms.values(), *self._askers.values())
-        return self._young_count + len(self._old) + sum(map(len, by_transport))
+        forms, askers = sum(map(len, self._forms.values())), sum(map(len, self._askers.values()))
+        return self._young_count + len(self._old) + forms + askers
 
     @property
     def now(self) -> float:
