@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`gtm up` and gdnsd check the same web servers, and give each client group the same site."""
+"""With the same orders and failures, `gtm up` and gdnsd give each client group the same site."""
 
 import asyncio
 import json
@@ -89,7 +89,7 @@ def gtm_resources(maps, port):
     for name, orders in maps.items():
         by_locality = {group: sites for group, sites in orders.items() if group != "elsewhere"}
         routing = {"strategy": "failover", "order": orders["elsewhere"], "orderByLocality": by_locality}
-        check = {"port": port, "path": f"/{name}", "interval": "1s", "timeout": "20s", "fall": 1, "rise": 1}
+        check = {"port": port, "path": f"/{name}", "interval": "2s", "timeout": "20s", "fall": 1, "rise": 1}
         used = sorted({site for sites in orders.values() for site in sites})
         spec = {
             "hosts": [f"{name}.shop.test"],
@@ -100,22 +100,20 @@ def gtm_resources(maps, port):
         yield {"kind": "GlobalService", "metadata": {"namespace": "shop", "name": name}, "spec": spec}
 
 
-def gdnsd_config(maps, port):
+def gdnsd_config(maps):
+    """Failures come from `admin_state`, because gdnsd's short timeouts would flap on a slow machine."""
     checks, geoip_maps, resources = [], [], []
     for name, orders in maps.items():
         networks = {f"{NETWORKS[group]}/24": sites for group, sites in orders.items() if group != "elsewhere"}
         networks["0.0.0.0/0"] = orders["elsewhere"]
         nets = ", ".join(f"{network} => [{', '.join(sites)}]" for network, sites in networks.items())
         dcmap = ", ".join(f"{site} => {address}" for site, address in ADDRESSES.items())
-        checks.append(
-            f"{name} => {{ plugin => http_status, port => {port}, url_path => /{name}, interval => 2, "
-            "timeout => 1, down_thresh => 1, up_thresh => 1, ok_thresh => 1 }"
-        )
+        checks.append(f"{name} => {{ plugin => static, state => up }}")
         geoip_maps.append(f"{name} => {{ datacenters => [{', '.join(SITES)}], nets => {{ {nets} }} }}")
         resources.append(f"{name} => {{ map => {name}, service_types => {name}, dcmap => {{ {dcmap} }} }}")
     return (
         f"service_types => {{ {' '.join(checks)} }}\n"
-        f"plugins => {{ geoip => {{ maps => {{ {' '.join(geoip_maps)} }} "
+        f"plugins => {{ static => {{}} geoip => {{ maps => {{ {' '.join(geoip_maps)} }} "
         f"resources => {{ {' '.join(resources)} }} }} }}\n"
     )
 
@@ -148,16 +146,17 @@ async def test_generated_orders_and_failures_give_the_answers_of_gdnsd(tmp_path)
             await stack.enter_async_context(server.running(ADDRESSES[site], port))
         await stack.enter_async_context(up.running())
         zones = {"shop.test": ZONE_HEAD + records}
-        gdnsd_port = await start_gdnsd(stack, gdnsd_config(maps, port), zones, tmp_path)
-        for failures in (dict.fromkeys(maps, ()), first, second):
+        for number, failures in enumerate((dict.fromkeys(maps, ()), first, second)):
             down.update(failures)
+            states = "".join(f"{ADDRESSES[site]}/{name} => DOWN\n" for name in maps for site in down[name])
             expected = {
                 (f"{name}.shop.test", network): addresses
                 for name, orders in maps.items()
                 for group, network in NETWORKS.items()
                 if (addresses := first_healthy(orders.get(group, orders["elsewhere"]), down[name], ADDRESSES))
             }
-            await until_both_agree(up.port, gdnsd_port, expected)
+            with gdnsd(gdnsd_config(maps), zones, states, tmp_path / f"gdnsd-{number}") as gdnsd_port:
+                await until_both_agree(up.port, gdnsd_port, expected)
 
 
 async def test_the_guides_example_gives_the_answers_of_its_gdnsd_configuration(tmp_path):
