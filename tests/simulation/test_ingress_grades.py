@@ -5,9 +5,13 @@ from collections import Counter
 
 import pytest
 from msgspec.structs import replace
+from rich.console import Console
 
+from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.cli.render.forecasts import show_whole_forecast
 from gtm.incidents.compute import compute_incidents
 from gtm.model.report import ClusterProfile
+from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER
 from gtm.routing.simulation.site_loss import assess_loss
 from gtm.store import keys
 from tests.simulation.ingress_fleet import CERTIFICATE_REQUIRED, IngressFleet, Response
@@ -98,7 +102,12 @@ def test_a_dead_cluster_leaves_although_its_load_balancer_redirects_to_a_sorry_p
 def test_whatif_says_yes_for_hosts_that_never_give_2xx_and_they_leave(status):
     fleet = IngressFleet(THREE, errors=dict.fromkeys(CLUSTERS, Response(status)))
     assert verdict(fleet).is_plain_yes
-    assert verdict(fleet).assumption == "if the load balancer stops responding or gives errors"
+    console = Console(width=80)
+    with console.capture() as output:
+        show_whole_forecast(
+            _forecast(fleet.cycle.world, WhatIf(without=["eu"]), {}, ANY_OBSERVER), console, ["eu"]
+        )
+    assert "Would DNS leave eu? yes, if the load balancer stops responding or gives errors" in output.get()
     fleet.kill("eu")
     fleet.run(20)
     assert fleet.served_by("us") == THREE

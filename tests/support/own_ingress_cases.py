@@ -63,14 +63,16 @@ async def an_ingress_without_tls_fails_over_when_its_only_port_443_closes(fleet)
         await app.until_answered(us)
 
 
-@case(http={"port": HTTP}, private_certificate={"port": HTTPS})
-async def a_host_that_responds_502_fails_over_without_its_neighbour(fleet, port):
+@case(
+    http={"port": HTTP}, private_certificate={"port": HTTPS}, application_error={"port": HTTP, "status": 500}
+)
+async def a_host_that_responds_502_fails_over_without_its_neighbour(fleet, port, status=502):
     async with App(fleet) as app, App(fleet) as neighbour:
         eu, us = await app.deploy(ports=[port], tls=port == HTTPS)
         await neighbour.deploy([eu.balancer, us.balancer], tls=port == HTTPS)
         await app.until_requested(eu)
         async with neighbour.staying_at(eu):
-            eu.balancer.routes[app.host] = lambda: 502
+            eu.balancer.routes[app.host] = lambda: status
             await app.until_answered(us)
 
 
@@ -114,7 +116,7 @@ async def a_cluster_with_tcp_checks_gets_no_requests_and_fails_over(fleet):
         await app.until_answered(us)
 
 
-@case(login_page={"status": 302}, firewall={"status": FIREWALL}, application_error={"status": 500})
+@case(login_page={"status": 302}, firewall={"status": FIREWALL})
 async def other_statuses_move_nothing(fleet, status):
     async with App(fleet) as app:
         eu, _ = await app.deploy()
