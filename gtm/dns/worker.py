@@ -30,10 +30,10 @@ from gtm.dns.protocol.proxy_protocol import TrustedProxies
 from gtm.dns.serving.control_socket import ControlSocket
 from gtm.dns.serving.listening_sockets import ListeningSockets
 from gtm.dns.serving.served_table import ServedTable
-from gtm.dns.serving.udp_responder import BATCH_SIZE, UdpResponder
+from gtm.dns.serving.udp_responder import UdpResponder
 from gtm.dns.transport.tcp import TcpConnections
 from gtm.dns.transport.tls import ReloadingCertificate
-from gtm.dns.transport.udp import DatagramSocket, wrap_if_wildcard
+from gtm.dns.transport.udp_batch import BatchSocket
 from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
 from gtm.runtime.telemetry.streams import dropped_lines, protect_standard_streams
 
@@ -70,8 +70,8 @@ class WorkerEventLoop:
         self._stop_fd = os.eventfd(0)
         self._poller.register(self._stop_fd, select.EPOLLIN | select.EPOLLONESHOT)
         # `open` fills these.
-        self._udp_sockets: dict[int, DatagramSocket] = {}
-        self._proxied_sockets: dict[int, DatagramSocket] = {}
+        self._udp_sockets: dict[int, BatchSocket] = {}
+        self._proxied_sockets: dict[int, BatchSocket] = {}
         self._listeners: dict[
             int, tuple[socket.socket, ReloadingCertificate | None, TrustedProxies | None]
         ] = {}
@@ -88,11 +88,11 @@ class WorkerEventLoop:
         self._open_quic_and_https(server.tls)
         self._sockets.close_unused()
 
-    def _open_udp(self, addresses: Sequence[HostAndPort]) -> dict[int, DatagramSocket]:
+    def _open_udp(self, addresses: Sequence[HostAndPort]) -> dict[int, BatchSocket]:
         sockets = self._sockets.at(addresses, socket.SOCK_DGRAM)
         for sock in sockets:
             self._poller.register(sock.fileno(), select.EPOLLIN)
-        return {sock.fileno(): wrap_if_wildcard(sock, sock.getsockname()[0]) for sock in sockets}
+        return {sock.fileno(): BatchSocket(sock) for sock in sockets}
 
     def _open_quic_and_https(self, tls: EncryptedDnsOptions) -> None:
         """Start DNS over QUIC and HTTPS. Their module is imported only if they are configured."""
@@ -121,7 +121,6 @@ class WorkerEventLoop:
     def run(self) -> None:
         """Serve until stopped."""
         response_cache = self._cache
-        drain = self._udp.select_drain()
         tick_at = time.monotonic() + 1.0
         reload_secrets_at = tick_at
         while self._is_running:
@@ -130,7 +129,7 @@ class WorkerEventLoop:
             for fd, events in ready:
                 sock = self._udp_sockets.get(fd)
                 if sock is not None:
-                    drain(sock, BATCH_SIZE)
+                    self._udp.drain(sock)
                 else:
                     self._handle_event(fd, events)
             now = time.monotonic()
@@ -235,7 +234,7 @@ class WorkerEventLoop:
         listeners = {fd: listener for fd, (listener, _, _) in self._listeners.items()}
         for fd, sock in (*self._udp_sockets.items(), *self._proxied_sockets.items(), *listeners.items()):
             if fd in self._udp_sockets:
-                self._udp.select_drain()(self._udp_sockets[fd], 10000)
+                self._udp.drain(self._udp_sockets[fd], 10000)
             else:
                 self._handle_event(fd, select.EPOLLIN)
             self._poller.unregister(fd)  # closing would not do this while another process has a copy

@@ -3,16 +3,15 @@
 
 import contextlib
 import time
-from collections.abc import Callable
+from collections.abc import Sequence
+from ipaddress import ip_address
+from itertools import repeat
 
 from gtm.dns.cache.rate_limited import RateLimitedResponder
 from gtm.dns.cache.response_cache import ResponseCache, pack_address
 from gtm.dns.protocol.message import MalformedMessageError
 from gtm.dns.protocol.proxy_protocol import TrustedProxies, read_proxy_header
-from gtm.dns.transport.udp import DatagramSocket
-
-BATCH_SIZE = 128
-_MAX_QUERY_BYTES = 4096
+from gtm.dns.transport.udp_batch import BATCH_SIZE, BatchSocket
 
 
 class UdpResponder:
@@ -28,35 +27,30 @@ class UdpResponder:
         self._rate_limited_responder = rate_limited_responder
         self._trusted_proxies = trusted_proxies
 
-    def select_drain(self) -> Callable[[DatagramSocket, int], None]:
-        """Return the function that answers up to a given number of queries on a socket."""
-        return self._drain
+    def drain(self, sock: BatchSocket, max_queries: int = 2 * BATCH_SIZE) -> None:
+        """Answer the waiting queries, up to about `max_queries`."""
+        for _ in range(0, max_queries, BATCH_SIZE):
+            queries, clients = sock.receive()
+            responses = self._answer(queries, clients)
+            self._cache.dropped += sock.reply(responses)
+            if len(queries) < BATCH_SIZE:
+                return
 
-    def _drain(self, sock: DatagramSocket, max_queries: int) -> None:
-        with contextlib.suppress(OSError):  # no more queries, or an ICMP error for an earlier response
-            for _ in range(max_queries):
-                query, peer = sock.recvfrom(_MAX_QUERY_BYTES)
-                if reply := self._answer(query, peer[0]):
-                    try:
-                        sock.sendto(reply, peer)
-                    except OSError:
-                        self._cache.dropped += 1
-
-    def answer_proxied(self, sock: DatagramSocket) -> None:
+    def answer_proxied(self, sock: BatchSocket) -> None:
         """Answer UDP queries that load balancers forward with a PROXY protocol header."""
-        with contextlib.suppress(OSError):
-            for _ in range(BATCH_SIZE):
-                datagram, peer = sock.recvfrom(_MAX_QUERY_BYTES)
-                header = None
-                if self._trusted_proxies.trusts(peer[0]):
-                    with contextlib.suppress(MalformedMessageError):
-                        header = read_proxy_header(datagram, peer[0])
-                if header is None:
-                    self._cache.dropped += 1
-                elif reply := self._answer(datagram[header[1] :], header[0]):
-                    sock.sendto(reply, peer)
+        queries, clients = [], []
+        for datagram, peer in zip(*sock.receive(), strict=True):
+            proxy, header = str(ip_address(peer)), None
+            if self._trusted_proxies.trusts(proxy):
+                with contextlib.suppress(MalformedMessageError):
+                    header = read_proxy_header(datagram, proxy)
+            # The cache drops and counts an empty query.
+            queries.append(datagram[header[1] :] if header else b"")
+            clients.append(pack_address(header[0]) if header else peer)
+        responses = self._answer(queries, clients)
+        self._cache.dropped += sock.reply(responses)
 
-    def _answer(self, query: bytes, client_ip: str) -> bytes:
+    def _answer(self, queries: Sequence[bytes], clients: Sequence[bytes]) -> list[bytes]:
         if self._rate_limited_responder is None:
-            return self._cache.answer_packed(query, pack_address(client_ip))
-        return self._rate_limited_responder.answer(query, pack_address(client_ip), time.monotonic())
+            return list(map(self._cache.answer_packed, queries, clients))
+        return list(map(self._rate_limited_responder.answer, queries, clients, repeat(time.monotonic())))
