@@ -226,6 +226,8 @@ class WorkerEventLoop:
         if self._asyncio_thread is not None:
             self._asyncio_thread.close()
         self._control.close()
+        if not self._is_retiring:  # another supervisor may be renaming its own worker's files to these
+            self._control.remove_files()
 
     def _stop_listening(self) -> None:
         """Take what waits in each socket, because no other worker may have a copy of it."""

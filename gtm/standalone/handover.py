@@ -16,6 +16,7 @@ connection ends before `commit`, the old process resumes. After `commit`, the ne
 
 import asyncio
 import os
+import select
 import signal
 import socket
 import struct
@@ -91,6 +92,13 @@ class Connection:
         """Wait for the other process to give up, which it does only after it has closed the state."""
         with suppress(OSError, ConfigError):
             await self.receive("end")
+
+    def require_open(self) -> None:
+        """A message can outlive its sender."""
+        poller = select.poll()
+        poller.register(self._sock, select.POLLHUP)
+        if poller.poll(0):
+            raise ConnectionResetError("the other process closed the connection")
 
     def kill_peer(self) -> None:
         with suppress(OSError):

@@ -234,6 +234,7 @@ class _Process:
             set_workers_aside(workers_dir)
             successor.send(Message("released"))
             await successor.receive("commit")
+            successor.require_open()
             watchdog.name_main_process(successor.pid, self._systemd)
         except (OSError, ConfigError) as error:
             reason = str(error) or "the new process did not respond"

@@ -74,11 +74,14 @@ class ControlSocket:
             sock.close()
 
     def close(self) -> None:
-        """Close the sockets, and remove the worker's files unless its replacement has taken them over."""
+        """Close the sockets. Idempotent."""
         for sock in (*self._supervisors.values(), self._listener):
             sock.close()
         if self._activity_socket is not None:
             self._activity_socket.close()
+
+    def remove_files(self) -> None:
+        """Remove the worker's files, unless its replacement has taken them over."""
         slot, state_dir = self._options.worker_index, self._options.state_dir
         if read_worker_pid(state_dir, slot) == os.getpid():
             socket_path(state_dir, slot).unlink(missing_ok=True)
