@@ -99,6 +99,9 @@ policies = st.one_of(
     st.just(PolicyPart(forbidden_clusters=("eu", "gone"), residency={"b": ("b",)})),
 )
 budgets = st.one_of(st.none(), st.builds(ChangeBudgetPart, most=st.floats(0.01, 1), every=st.just("10s")))
+site_orders = st.dictionaries(
+    st.sampled_from(("a", "b", "default")), some_names.filter(bool).map(tuple), min_size=1
+)
 dwells = st.sampled_from((None, "20s"))
 
 
@@ -120,6 +123,7 @@ def routings(draw: st.DrawFn, *, calm: bool = True) -> Routing:
         ramp=RampPart(step=draw(st.floats(0.001, 1)), every=f"{draw(st.integers(1, 60))}s"),
         all_down=draw(st.sampled_from(("failOpen", "noData", AllDownFallback(addresses=("192.0.2.1",))))),
         policy=draw(policies) if calm else None,
+        order_by_locality=draw(st.one_of(st.none(), st.none(), site_orders)) if calm else None,
         change_budget=draw(budgets) if calm else None,
         dwell=draw(dwells) if calm else None,
     )
