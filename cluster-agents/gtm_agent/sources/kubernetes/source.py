@@ -140,7 +140,7 @@ class KubernetesSource:
             self._exports,
             *self._host_informers(kinds_to_publish_addresses_of),
         )
-        self._optional_informers = (
+        self._optional_informers: tuple[Informer[KubernetesObject] | Informer[KubeListenerSet], ...] = (
             self._informer(_EXPORTED_NAMESPACES, inventory.update_namespaces),
             *(
                 self._informer(resource, partial(inventory.route_index.update_listener_sets, kind))
