@@ -234,7 +234,9 @@ class WorkerEventLoop:
         if self._asyncio_thread is not None:
             self._asyncio_thread.stop_listening()
         listeners = {fd: listener for fd, (listener, _, _) in self._listeners.items()}
-        for fd, sock in (*self._udp_sockets.items(), *self._proxied_sockets.items(), *listeners.items()):
+        sockets: dict[int, DatagramSocket | socket.socket]
+        sockets = {**self._udp_sockets, **self._proxied_sockets, **listeners}
+        for fd, sock in sockets.items():
             if fd in self._udp_sockets:
                 self._udp.drain(self._udp_sockets[fd], 10000)
             else:
