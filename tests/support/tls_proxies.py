@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The real HAProxy and nginx as HTTPS sites on loopback, which respond with 200."""
 
+import asyncio
 import shutil
-import subprocess
 from contextlib import asynccontextmanager
 
 from tests.support.listening import listening_ports
@@ -12,13 +12,15 @@ from tests.support.waiting import until
 
 @asynccontextmanager
 async def _running(name, arguments, port):
-    with subprocess.Popen([shutil.which(name) or f"/usr/sbin/{name}", *arguments]) as process:
-        try:
-            await until(lambda: process.poll() is not None or listening_ports([process.pid]))
-            assert process.poll() is None
-            yield port
-        finally:
+    process = await asyncio.create_subprocess_exec(shutil.which(name) or f"/usr/sbin/{name}", *arguments)
+    try:
+        await until(lambda: process.returncode is not None or listening_ports([process.pid]))
+        assert process.returncode is None
+        yield port
+    finally:
+        if process.returncode is None:
             process.kill()
+        await process.wait()
 
 
 def haproxy(directory, certificate, bind_options="", max_connections=100):
