@@ -22,7 +22,8 @@ from typing import TYPE_CHECKING
 from gtm.dns.cache.entry import QueryLabels
 from gtm.dns.cache.rate_limited import RateLimitedResponder
 from gtm.dns.config import EncryptedDnsOptions, HostAndPort, WorkerOptions
-from gtm.dns.ipc.messages import PROTOCOL, RETIRE_GRACE_S, RETIRE_SIGNAL, WorkerCommand, WorkerStatus
+from gtm.dns.ipc.messages import PROTOCOL, WorkerCommand, WorkerStatus
+from gtm.dns.ipc.retirement import RETIRE_GRACE_S, RETIRE_SIGNAL
 from gtm.dns.ipc.state_dir import (
     pid_path,
 )
@@ -234,7 +235,7 @@ class WorkerEventLoop:
         if self._asyncio_thread is not None:
             self._asyncio_thread.stop_listening()
         listeners = {fd: listener for fd, (listener, _, _) in self._listeners.items()}
-        sockets: dict[int, DatagramSocket | socket.socket]
+        sockets: dict[int, BatchSocket | socket.socket]
         sockets = {**self._udp_sockets, **self._proxied_sockets, **listeners}
         for fd, sock in sockets.items():
             if fd in self._udp_sockets:

@@ -1,19 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Messages on the control socket between the DNS supervisor and its workers."""
 
-import signal
-
 import msgspec
 
 from gtm.model.ids import ErrorText
 
 PROTOCOL = 5
 """The control protocol version. The supervisor replaces workers that use another version."""
-
-RETIRE_SIGNAL = signal.SIGUSR1
-"""Makes a worker stop listening, and exit once its connections have ended. Other releases rely on it."""
-RETIRE_GRACE_S = 5.0
-"""How long a retired worker serves its open connections."""
 
 TypeRcodeDecisionClusterAndCount = tuple[int, int, str, str, int]
 """The labels of a query counter, followed by its value."""

@@ -11,7 +11,7 @@ from collections.abc import Collection, Iterable
 from contextlib import suppress
 from pathlib import Path
 
-from gtm.dns.ipc.messages import RETIRE_GRACE_S, RETIRE_SIGNAL
+from gtm.dns.ipc.retirement import RETIRE_GRACE_S, RETIRE_SIGNAL
 
 _SET_ASIDE = "previous-"
 

@@ -12,6 +12,7 @@ import socket
 import time
 from collections import defaultdict
 from collections.abc import Sequence
+from contextlib import ExitStack
 from importlib.util import find_spec
 from pathlib import Path
 from typing import IO, Self
@@ -183,12 +184,11 @@ class WorkerPool:
     async def copy_sockets(self) -> list[socket.socket]:
         """Return copies of all workers' listening sockets. Raises WorkerUnresponsive."""
         sockets: list[socket.socket] = []
-        try:
+        with ExitStack() as on_error:
+            on_error.callback(close_sockets, sockets)
             for slot in self._slots:
                 sockets += await slot.copy_sockets()
-        except BaseException:
-            close_sockets(sockets)
-            raise
+            on_error.pop_all()
         return sockets
 
     async def serve_saved_table(self) -> None:

@@ -93,6 +93,10 @@ def up(
         **{name: str(path.absolute()) for name, path in paths.items() if path},
     }
     settings = load_settings(StandaloneSettings, config, os.environ, flag_values_by_path=flags)
+    _serve(settings, file, replace=replace, detach=detach)
+
+
+def _serve(settings: StandaloneSettings, file: Path, *, replace: bool, detach: bool) -> None:
     report_ready = _detach() if detach else lambda: None
     configure_daemon_logging(settings.log.level, use_json=settings.log.json_lines)
     log_ignored_variables(StandaloneSettings, os.environ)
