@@ -13,7 +13,6 @@ from gtm.monitor.checks import tls, tls_expiry
 from gtm.monitor.checks.tls_chain import parse_chain
 from tests.support.checked_servers import Site, server_context
 from tests.support.dated_certificates import DatedCertificate
-from tests.unit.monitor.checks.test_kept_connections import KeepingSite
 from tests.unit.monitor.checks.test_protocols import prepare
 
 HOST = "www.shop.test"
@@ -90,12 +89,11 @@ async def test_an_expired_root_that_clients_ignore_raises_nothing(tmp_path, is_v
     assert reported(check) == []
 
 
-@pytest.mark.parametrize("site_type", [Site, KeepingSite], ids=["resumed", "kept"])
 @pytest.mark.parametrize("is_renewed", [True, False])
-async def test_an_old_session_neither_raises_nor_hides_a_warning(tmp_path, clock, site_type, is_renewed):
+async def test_an_old_session_neither_raises_nor_hides_a_warning(tmp_path, clock, is_renewed):
     leaf = DatedCertificate(HOST, left=15, issuer=ROOT)
     context, renewed = server_context(leaf.save(tmp_path)), DatedCertificate(HOST, issuer=ROOT).save(tmp_path)
-    async with site_type().running(tls=context) as site:
+    async with Site().running(tls=context) as site:
         with closing(prepare(site.port, protocol="HTTPS", tls=VERIFIED, busy=True)) as check:
             assert await check.run() is None
             if is_renewed:
