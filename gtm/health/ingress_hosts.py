@@ -104,7 +104,7 @@ def check_inputs(exposure: Exposure) -> object:
 def _uses_default(resource: GlobalService | None, cluster: str) -> bool:
     """The standby of a single-active service fails requests on purpose."""
     return resource is None or not (
-        resource.spec.health_check
+        resource.spec.has_checks
         or resource.spec.routing.single_active
         or any(target.cluster == cluster for target in resource.spec.targets or ())
     )

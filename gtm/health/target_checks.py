@@ -8,6 +8,7 @@ from gtm.health.quorum import electorate, probers
 from gtm.health.target_quorum import QUORUM_SITES
 from gtm.model.document import GlobalService, GlobalServiceSpec
 from gtm.model.document.health_check import HealthCheck
+from gtm.model.document.target import ServiceTargetPart
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.report import ClusterProfile, ServiceReport
 from gtm.model.syntax.ip_prefix import is_address
@@ -28,6 +29,10 @@ class WantedCheck:
     check: HealthCheck | None
     is_load_balancer: bool = False
     """Whether the address is that of an external load balancer, which the cluster's agent reports."""
+    name: str = ""
+    """The name of the check, if it is one of `healthChecks`."""
+    is_redirected: bool = False
+    """Whether one of `healthChecks` goes to another address than the target's."""
 
 
 def wanted_checks(world: World, witness: str) -> dict[ServiceKey, tuple[WantedCheck, ...]]:
@@ -35,7 +40,7 @@ def wanted_checks(world: World, witness: str) -> dict[ServiceKey, tuple[WantedCh
     return {
         key: tuple(wanted.values())
         for key, global_service in assigned_services(world, witness).items()
-        if (wanted := {check.target_key: check for check in service_checks(world, global_service)})
+        if (wanted := {(each.target_key, each.name): each for each in service_checks(world, global_service)})
     }
 
 
@@ -50,7 +55,7 @@ def assigned_services(world: World, witness: str) -> Mapping[ServiceKey, GlobalS
     return {
         key: global_service
         for key, global_service in world.global_services().items()
-        if (global_service.spec.health_check or global_service.spec.targets)
+        if (global_service.spec.has_checks or global_service.spec.targets)
         and any(prober.name == witness for prober in probers(witnesses, str(key), excluded_site=""))
     }
 
@@ -58,17 +63,17 @@ def assigned_services(world: World, witness: str) -> Mapping[ServiceKey, GlobalS
 def service_checks(world: World, global_service: GlobalService) -> Iterator[WantedCheck]:
     """Yield the checks of one service: its external gateways, then its targets."""
     spec = global_service.spec
-    if spec.health_check is None and not spec.targets:
+    if not spec.has_checks and not spec.targets:
         return
     reports: Mapping[str, ServiceReport] = world.services.get(global_service.service, {})
     hosts = spec.hosts or sorted(host for report in reports.values() for host in report.hosts)
-    check = _with_default_host(spec.health_check, hosts[0] if hosts else None)
+    checks = {name: _with_default_host(check, hosts) for name, check in spec.checks.items()}
     with_targets = {target.cluster for target in spec.targets or ()}
-    if check is not None:
-        for cluster in sorted(set(reports) - with_targets):
-            if cluster not in world.profiles:
-                continue
-            for address, ports in _own_ports(world.profiles[cluster], reports[cluster]).items():
+    for cluster in sorted(set(reports) - with_targets) if checks else ():
+        if cluster not in world.profiles:
+            continue
+        for address, ports in _own_ports(world.profiles[cluster], reports[cluster]).items():
+            for name, check in checks.items():
                 yield WantedCheck(
                     target_key=address,
                     cluster=cluster,
@@ -76,27 +81,36 @@ def service_checks(world: World, global_service: GlobalService) -> Iterator[Want
                     port=check.port or _port_for(check, ports),
                     check=check,
                     is_load_balancer=True,
+                    name=name,
                 )
     for target in spec.targets or ():
         key, cluster = target.key, target.cluster
-        if check is not None and target.check:
-            port = target.port or (spec.ports[0].port if check.default_port is None else check.default_port)
-            own_check = check.model_copy(update={"host": target.host}) if target.host else check
-            yield WantedCheck(
-                target_key=key,
-                cluster=cluster,
-                address_or_host_name=target.check_address or target.name,
-                port=port,
-                check=own_check,
-                is_load_balancer=any(
-                    gateway.is_foreign and key in gateway.addresses
-                    for gateway in world.profiles.get(cluster, ClusterProfile()).gateways
-                ),
-            )
+        if checks and target.check:
+            yield from (_target_check(world, spec, target, name, check) for name, check in checks.items())
         elif target.address is not None and not target.is_ip and not _is_checked(spec, key):
             yield WantedCheck(
                 target_key=key, cluster=cluster, address_or_host_name=target.name, port=None, check=None
             )
+
+
+def _target_check(
+    world: World, spec: GlobalServiceSpec, target: ServiceTargetPart, name: str, check: HealthCheck
+) -> WantedCheck:
+    key, own = target.key, target.settings_of(name)
+    address = own.address or target.name
+    gateways = world.profiles[target.cluster].gateways if target.cluster in world.profiles else ()
+    return WantedCheck(
+        target_key=key,
+        cluster=target.cluster,
+        address_or_host_name=address,
+        port=own.port or (spec.ports[0].port if check.default_port is None else check.default_port),
+        check=check.model_copy(update={"host": own.host}) if own.host else check,
+        is_load_balancer=any(
+            gateway.is_foreign and (address if name else key) in gateway.addresses for gateway in gateways
+        ),
+        name=name,
+        is_redirected=bool(name) and address != target.name,
+    )
 
 
 def _own_ports(profile: ClusterProfile, report: ServiceReport) -> dict[str, list[int]]:
@@ -120,16 +134,14 @@ def _port_for(check: HealthCheck, ports: Sequence[int]) -> int:
 
 def _is_checked(spec: GlobalServiceSpec, target_key: str) -> bool:
     """Return whether another cluster has a checked target with this key, which resolves the name too."""
-    return spec.health_check is not None and any(
-        target.check and target.key == target_key for target in spec.targets or ()
-    )
+    return spec.has_checks and any(target.check and target.key == target_key for target in spec.targets or ())
 
 
-def _with_default_host(check: HealthCheck | None, default_host_header: str | None) -> HealthCheck | None:
+def _with_default_host(check: HealthCheck, hosts: Sequence[str]) -> HealthCheck:
     """Fill in the Host header. A wildcard is not a valid host, so a name that it covers replaces it."""
-    if check is None or check.host is not None or default_host_header is None:
+    if check.host is not None or not hosts:
         return check
-    return check.model_copy(update={"host": default_host_header.replace("*", "www")})
+    return check.model_copy(update={"host": hosts[0].replace("*", "www")})
 
 
 def undetected_loss_reason(
@@ -139,7 +151,7 @@ def undetected_loss_reason(
 
     Both counts are of sites that have a witness.
     """
-    if spec.health_check is None:
+    if not spec.has_checks:
         return "the service has no healthCheck"
     unchecked = [
         target.name for target in spec.targets or () if target.cluster == cluster and not target.check

@@ -14,6 +14,7 @@ from ipaddress import ip_address
 
 import msgspec
 
+from gtm.health.combined_checks import as_provisional_pass
 from gtm.health.liveness import liveness
 from gtm.model.document import GlobalServiceSpec
 from gtm.model.document.target import ServiceTargetPart
@@ -264,7 +265,7 @@ class ServiceVotes:
 
     def _external_address(self, address: str, cluster: str) -> DnsDestination:
         """Without a `healthCheck`, the default HTTP check applies once a witness votes on it."""
-        has_check = self.spec.health_check is not None
+        has_check = self.spec.has_checks
         if not has_check and not self.spec.routing.single_active:
             key = address + INGRESS_KEY_SUFFIX
             ingress = DnsDestination(
@@ -279,7 +280,7 @@ class ServiceVotes:
         return DnsDestination(target_key=address, address_or_cname=address, has_health_check=has_check)
 
     def _destinations(self, target: ServiceTargetPart) -> Iterator[DnsDestination]:
-        key, checked = target.key, target.check and self.spec.health_check is not None
+        key, checked = target.key, target.check and self.spec.has_checks
         if target.cname is not None or target.is_ip:
             is_cname = target.cname is not None
             yield self._with_voted_health(
@@ -418,15 +419,8 @@ def _fails_only_min_validity(site_result_pairs: Sequence[tuple[str, AddressVote]
 
 def with_provisional_passes(witness_votes: TargetVotes) -> TargetVotes:
     """Return saved votes with their passes marked as provisional, because they may be very old."""
-    return TargetVotes(
-        targets={
-            target: {
-                address: msgspec.structs.replace(vote, provisional=True) if vote.healthy else vote
-                for address, vote in results.items()
-            }
-            for target, results in witness_votes.targets.items()
-        }
-    )
+    results = TargetVotes(targets=witness_votes.targets, checks=witness_votes.checks)
+    return results.with_results(lambda _target, _name, _address, vote: as_provisional_pass(vote))
 
 
 def _addresses(witness_results: Iterable[Mapping[str, AddressVote]]) -> list[str]:

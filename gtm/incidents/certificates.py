@@ -82,7 +82,9 @@ def server_certificate_incidents(world: World, now_s: float | None) -> Iterator[
     clusters_by_address: dict[str, set[str]] = {}
     for service in world.global_services().values():
         for target in service.spec.targets or ():
-            clusters_by_address.setdefault(target.check_address or target.name, set()).add(target.cluster)
+            for check_name in service.spec.checks:
+                address = target.settings_of(check_name).address or target.name
+                clusters_by_address.setdefault(address, set()).add(target.cluster)
     for name, profile in world.profiles.items():
         for address in (address for gateway in profile.gateways for address in gateway.addresses):
             clusters_by_address.setdefault(address, set()).add(name)

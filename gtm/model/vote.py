@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The records that witnesses write: heartbeats and probe results. gtm.health counts the votes."""
 
+from collections.abc import Callable
 from enum import StrEnum
 
 import msgspec
@@ -237,6 +238,16 @@ class AddressVote(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
         return stored_failure(self.reason, self.failure_kind)
 
 
+class CheckVotes(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One witness's results of one of a target's `healthChecks`, by the address that it checks."""
+
+    results: dict[IpAddressOrUnresolved, AddressVote] = {}
+    errors: dict[IpAddressOrUnresolved, str] = {}
+    """Why the witness cannot run the check at an address, which then has no result."""
+    checked_at: str = ""
+    """The address or host name that is checked instead of the target, if there is one."""
+
+
 class TargetVotes(msgspec.Struct, frozen=True, kw_only=True):
     """`witnesses/<w>/targets/<ns>/<svc>`: one witness's health check results for one service.
 
@@ -250,3 +261,30 @@ class TargetVotes(msgspec.Struct, frozen=True, kw_only=True):
     hosts: dict[HostAndAddress, dict[PortNumber, AddressVote]] | msgspec.UnsetType = msgspec.UNSET
     """The results of an ingress's HTTP check for the hosts that have responded or are down. A restarted
     witness continues from them, and they show what the witness would do if a cluster were lost."""
+    checks: dict[TargetKey, dict[str, CheckVotes]] | msgspec.UnsetType = msgspec.UNSET
+    """The results of each of the service's `healthChecks`, by target and name. `targets` combines them."""
+
+    def results_of(self, target: TargetKey, check_name: str) -> dict[IpAddressOrUnresolved, AddressVote]:
+        """Return the results of one of the service's `checks`."""
+        if not check_name:
+            return self.targets.get(target, {})
+        return (self.checks or {}).get(target, {}).get(check_name, CheckVotes()).results
+
+    def with_results(
+        self, change: Callable[[TargetKey, str, IpAddressOrUnresolved, AddressVote], AddressVote]
+    ) -> "TargetVotes":
+        """Replace each result of `targets` and `checks`. `change` gets its target, check name and address."""
+
+        def changed(target: TargetKey, name: str) -> dict[IpAddressOrUnresolved, AddressVote]:
+            results = self.results_of(target, name).items()
+            return {address: change(target, name, address, result) for address, result in results}
+
+        checks = {
+            target: {
+                name: msgspec.structs.replace(votes, results=changed(target, name))
+                for name, votes in by_name.items()
+            }
+            for target, by_name in (self.checks or {}).items()
+        }
+        targets = {target: changed(target, "") for target in self.targets}
+        return msgspec.structs.replace(self, targets=targets, checks=checks or msgspec.UNSET)

@@ -376,7 +376,7 @@ def _services_with_new_dead_addresses(before: FleetInputs, after: FleetInputs) -
     return [
         key
         for key, service in after.services.items()
-        if service.spec.health_check
+        if service.spec.has_checks
         and any(awaits_votes(each.world, key, each.health_check_voters) for each in (before, after))
     ]
 

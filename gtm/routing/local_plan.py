@@ -212,7 +212,7 @@ def _with_checked_addresses(
             ingress_key = each.address_or_cname + INGRESS_KEY_SUFFIX
             if not each.has_health_check and ingress_key in votes.targets:
                 checked.append(replace(each, target_key=ingress_key, has_health_check=True))
-            elif service.spec.health_check and each.has_health_check and each.address_or_cname not in known:
+            elif service.spec.has_checks and each.has_health_check and each.address_or_cname not in known:
                 checked.append(replace(each, healthy=each.result_of(votes) is not None))
             else:
                 checked.append(each)

@@ -19,10 +19,10 @@ def failure_window_s(spec: GlobalServiceSpec) -> float:
 
     This is the time that detection takes: the last cluster was already failing when the other one left.
     """
-    check = spec.health_check
-    if check is None or not spec.targets:
+    if not spec.has_checks or not spec.targets:
         return AGENT_WINDOW_S
-    return max(MIN_WINDOW_S, check.fall * check.interval + check.timeout)
+    times_s = sorted(check.fall * check.interval + check.timeout for check in spec.checks.values())
+    return max(MIN_WINDOW_S, times_s[spec.tolerated_check_failures])
 
 
 def is_in_shared_outage(absence: OutOfRotation, spec: GlobalServiceSpec, now: float) -> bool:

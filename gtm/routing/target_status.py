@@ -3,7 +3,8 @@
 
 import msgspec
 
-from gtm.health.target_quorum import DnsDestination, target_voters
+from gtm.health.combined_checks import best_result, result_at
+from gtm.health.target_quorum import DnsDestination, FleetTargetVoters, target_voters
 from gtm.model.persistent_map import Map
 from gtm.model.vote import AddressVote
 from gtm.model.world import World
@@ -25,6 +26,25 @@ class WitnessVote(msgspec.Struct, frozen=True, kw_only=True):
     """The last failure, or empty if there was none."""
 
 
+class CheckStatus(msgspec.Struct, frozen=True, kw_only=True):
+    """One of a service's `healthChecks` at one address."""
+
+    name: str
+    """The name of the check."""
+    checked_at: str
+    """The address or host name that is checked instead of the target, or empty."""
+    votes: tuple[WitnessVote, ...]
+    """The result of each witness that has one."""
+    errors: dict[str, str]
+    """Why a witness cannot run the check, by witness. That is neither a pass nor a failure."""
+
+    def __str__(self) -> str:
+        results = [*map(_describe_address_vote, self.votes)]
+        results += [f"{witness}: cannot run it ({error})" for witness, error in self.errors.items()]
+        where = f" at {self.checked_at}" if self.checked_at else ""
+        return f"check {self.name}{where} [{', '.join(results) or 'no result yet'}]"
+
+
 class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The health of one address or CNAME of a target or an external gateway."""
 
@@ -44,6 +64,10 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The target's weight. Absent if no target of the cluster has one."""
     drained: bool | msgspec.UnsetType = msgspec.UNSET
     """True if the address or its target is drained."""
+    checks: tuple[CheckStatus, ...] | msgspec.UnsetType = msgspec.UNSET
+    """Each of the service's `healthChecks`. Absent for a single `healthCheck`."""
+    minimum_checks: int | msgspec.UnsetType = msgspec.UNSET
+    """The number of `checks` that must pass."""
 
     def __str__(self) -> str:
         is_host_name = self.address and self.address not in self.target
@@ -63,7 +87,10 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
             facts.append("drained")
         if self.weight is not msgspec.UNSET:
             facts.append(f"weight {self.weight}" if self.weight else "weight 0 (standby)")
-        return "; ".join([*facts, *map(_describe_address_vote, self.votes)])
+        facts += map(_describe_address_vote, self.votes)
+        if self.checks:
+            facts += [f"{self.minimum_checks} of {len(self.checks)} checks must pass", *map(str, self.checks)]
+        return "; ".join(facts)
 
 
 def results_by_witness(
@@ -82,18 +109,8 @@ def results_by_witness(
 
 def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
     """Return the health of every destination, by cluster and in configured order."""
-    voters = target_voters(world)
-
-    def votes_on(destination: DnsDestination) -> tuple[WitnessVote, ...]:
-        return tuple(
-            WitnessVote(
-                witness=name,
-                healthy=result.healthy,
-                counts=name in voters.voting_witnesses,
-                reason=_escape_controls(result.reason),
-            )
-            for name, result in results_by_witness(world, service, destination).items()
-        )
+    voters, spec = target_voters(world), service.spec
+    minimum = len(spec.checks) - spec.tolerated_check_failures
 
     return [
         TargetStatus(
@@ -102,13 +119,54 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
             address=address.address_or_cname,
             checked=address.has_health_check,
             healthy=address.healthy,
-            votes=votes_on(address),
+            votes=_witness_votes(results_by_witness(world, service, address), voters),
             weight=msgspec.UNSET if address.weight is None else address.weight,
             drained=address.drain is not None or msgspec.UNSET,
+            checks=_check_statuses(world, service, address, voters) or msgspec.UNSET,
+            minimum_checks=minimum if spec.health_checks and address.has_health_check else msgspec.UNSET,
         )
         for cluster, destinations in sorted(service.destinations_by_cluster.items())
         for address in destinations.all
     ]
+
+
+def _check_statuses(
+    world: World, service: ServiceInputs, destination: DnsDestination, voters: FleetTargetVoters
+) -> tuple[CheckStatus, ...]:
+    if not (service.spec.health_checks and destination.has_health_check):
+        return ()
+    key, address, witnesses = destination.target_key, destination.address_or_cname, world.witnesses()
+    target = next((each for each in service.spec.targets or () if each.key == key), None)
+    votes = sorted(world.target_votes.get(service.key, Map()).items())
+    statuses = []
+    for name in service.spec.checks:
+        results, errors = {}, {}
+        for witness, vote in votes:
+            if witness not in witnesses or not (check := (vote.checks or {}).get(key, {}).get(name)):
+                continue
+            if result := best_result(check) if destination.is_cname else result_at(check, address):
+                results[witness] = result
+            elif check.errors:
+                errors[witness] = _escape_controls(check.errors.get(address) or min(check.errors.values()))
+        checked_at = (target.settings_of(name).address if target else None) or ""
+        statuses.append(
+            CheckStatus(
+                name=name, checked_at=checked_at, votes=_witness_votes(results, voters), errors=errors
+            )
+        )
+    return tuple(statuses)
+
+
+def _witness_votes(results: dict[str, AddressVote], voters: FleetTargetVoters) -> tuple[WitnessVote, ...]:
+    return tuple(
+        WitnessVote(
+            witness=name,
+            healthy=result.healthy,
+            counts=name in voters.voting_witnesses,
+            reason=_escape_controls(result.reason),
+        )
+        for name, result in results.items()
+    )
 
 
 def _describe_address_vote(vote: WitnessVote) -> str:

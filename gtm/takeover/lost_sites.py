@@ -46,11 +46,11 @@ def _addresses(world: World, cluster: str) -> Iterator[tuple[str, int]]:
         for port in filter(None, (gateway.ports.public, gateway.ports.ingress)):
             yield from ((address, port) for address in gateway.addresses)
     for service in world.global_services().values():
-        check = service.spec.health_check
         for target in service.spec.targets or ():
-            target_port = target.port or (check.default_port if check else None)
-            if target.cluster == cluster and target.check and target_port:
-                yield target.name, target_port
+            checks = service.spec.checks.items()
+            ports = [target.settings_of(name).port or check.default_port for name, check in checks]
+            if target.cluster == cluster and target.check:
+                yield from ((target.name, port) for port in dict.fromkeys(ports or [target.port]) if port)
 
 
 async def _responds(host: str, port: int, timeout_s: float) -> bool:

@@ -2,6 +2,7 @@
 """Agents and checkers: the timers and the network around gtm's own checks, votes and signals."""
 
 import math
+from collections import defaultdict
 from itertools import product
 
 from msgspec import UNSET
@@ -16,8 +17,9 @@ from gtm.model.report import Served
 from gtm.model.signals import signal_shard
 from gtm.model.vote import WitnessHeartbeat
 from gtm.monitor.checks.checker import timeout_reason
+from gtm.monitor.checks.runner import CheckRun
 from gtm.monitor.checks.settings import CheckSettings
-from gtm.monitor.checks.shared_failure import ConnectFailure
+from gtm.monitor.checks.shared_failure import ConnectFailure, ConnectHistory
 from gtm.monitor.witness.settings import WitnessTiming
 from gtm.monitor.witness.target_checker import TargetChecker
 from gtm.monitor.witness.votes import ClusterProbeTally, WitnessProbeResult, apply_probe_round, restore_tally
@@ -157,6 +159,11 @@ class Checker(Witness):
         self._targets._update(store.world, None)
         self._due_s = dict.fromkeys(self._targets._scheduler._targets, now_s)
         self._results = {}
+        self._histories = defaultdict(ConnectHistory)
+        for target in self._targets._scheduler._targets.values():
+            for address, checked in target.addresses.items():
+                history = self._histories[address, target.spec.port]
+                checked.connect_streak = history.join(checked, checked.check.interval, checked.check.timeout)
         self.vote = None
 
     def step(self, now_s, conditions):
@@ -167,13 +174,18 @@ class Checker(Witness):
                 self._start_check(key, check, address, target.spec.port, now_s, conditions)
             if key in self._results and now_s >= self._results[key][0]:
                 _, failure, connect_failure = self._results.pop(key)
-                self._targets._scheduler._record_result(key, target.state_by_address[address], failure, now_s)
+                self._targets._scheduler._apply_run(target.addresses[address], CheckRun(failure), now_s)
                 if connect_failure:
-                    self._targets._scheduler._share_failure(address, target.spec.port, connect_failure, now_s)
+                    self._share_failure(self._histories[address, target.spec.port], connect_failure, now_s)
         vote = self._targets.votes().get(SERVICE)
         if vote is not self.vote:
             self.vote = vote
             self.publisher.put(keys.target_votes(self.name, SERVICE), vote)
+
+    def _share_failure(self, history, failure, now_s):
+        for streak in history.record_failure(failure, now_s):
+            for checked in streak.members:
+                self._targets._scheduler._share_failure(checked, failure)
 
     def _start_check(self, key, check, address, port, now_s, conditions):
         cluster, family = self._owners[address]
@@ -181,11 +193,12 @@ class Checker(Witness):
             failure = ConnectFailure(now_s, timeout_reason(check), check.timeout)
             self._results[key] = now_s + math.ceil(check.timeout), failure.reason, failure
         else:
-            self._targets._scheduler._connect_histories[address, port].record_connection(now_s)
+            self._histories[address, port].record_connection(now_s)
+            passes = conditions.passes_checks if check.path == "/" else conditions.serves
             self._results[key] = (
                 now_s,
                 None
-                if conditions.passes_checks(cluster, family)
+                if passes(cluster, family)
                 else CheckFailure("connection reset", FailureKind.NO_RESPONSE),
                 None,
             )

@@ -116,7 +116,13 @@ def service(scenario, forbidden):
     else:
         owners = addresses(scenario).items()
         spec["targets"] = [{"cluster": cluster, "address": address} for address, (cluster, _) in owners]
-        spec["healthCheck"] = {"protocol": "HTTP", "interval": f"{scenario.check_interval_s}s"}
+        check = {"protocol": "HTTP", "interval": f"{scenario.check_interval_s}s"}
+        if scenario.checks == 1:
+            spec["healthCheck"] = check
+        else:
+            others = [{"name": f"other-{n}", "path": f"/{n}"} for n in range(1, scenario.checks)]
+            spec["healthChecks"] = [check | each for each in ({"name": "first"}, *others)]
+            spec["minimumChecks"] = scenario.minimum_checks
     if scenario.declares_capacity:
         rates = {site.name: site.capacity * scenario.rate for site in scenario.sites}
         spec["capacity"] = {"requestsPerSecond": rates}

@@ -97,6 +97,7 @@ class Scenario:
     `rate` is in requests per second, of which `public_share` comes through DNS and the rest from callers in
     the clusters. `failback` is `auto`, `manual` or a delay in seconds. `residency` pairs a caller's region
     with the regions that may serve it. `seed` selects the timers' phases and the sampled requests.
+    With several `checks`, the targets have `healthChecks`, and a broken check is only the first of them.
     `site_orders` pairs a region with its entry in `orderByLocality`.
     `gray_settings` pairs fields of `grayFailure` with values.
     `long_polls` and `watches` are shares of the requests.
@@ -122,6 +123,8 @@ class Scenario:
     ramp: tuple[float, int] = (0.1, 5)
     ttl_s: tuple[int, int] = (20, 60)
     check_interval_s: int = 5
+    checks: int = 1
+    minimum_checks: int | None = None
     request_timeout_s: int | None = None
     declares_capacity: bool = False
     partial_family: str = "noData"

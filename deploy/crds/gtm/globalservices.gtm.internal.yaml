@@ -143,8 +143,7 @@ spec:
                         is.
                       type: string
                     check:
-                      description: 'Whether `healthCheck` applies. An unchecked target always counts as healthy. Default:
-                        true.'
+                      description: 'Whether health checks apply. An unchecked target always counts as healthy. Default: true.'
                       type: boolean
                     checkAddress:
                       description: An IP address or host name to check instead of the target. DNS never returns it. A host
@@ -159,6 +158,27 @@ spec:
                       description: The Host header, gRPC authority and SNI of its check. The default is `healthCheck.host`.
                       type: string
                       maxLength: 260
+                    checks:
+                      description: Another address, port or host for some of the service's `healthChecks`, by name. With `healthChecks`,
+                        this field replaces `checkAddress`, `port` and `host`.
+                      type: object
+                      additionalProperties:
+                        description: Where a target sends one of the service's `healthChecks`.
+                        type: object
+                        properties:
+                          address:
+                            description: An IP address or host name to check instead of the target, such as its site's database.
+                              DNS never returns it. A host name passes while any of its addresses does.
+                            type: string
+                          port:
+                            description: The port to check. The default is the check's `port`.
+                            type: integer
+                            minimum: 1
+                            maximum: 65535
+                          host:
+                            description: The Host header, gRPC authority and SNI. The default is the check's `host`.
+                            type: string
+                            maxLength: 260
                     weight:
                       description: Its share among the healthy targets of its cluster. The default is 1, and 0 makes it a
                         standby. If any target of a cluster has a weight, each DNS answer has one of the cluster's addresses.
@@ -203,7 +223,7 @@ spec:
                     items:
                       description: A request header, or gRPC metadata. Set exactly one of `value` and `valueFile`.
                       type: object
-                      required:
+                      required: &id001
                       - name
                       properties:
                         name:
@@ -309,6 +329,166 @@ spec:
                     type: integer
                     minimum: 1
                     maximum: 100
+              healthChecks:
+                description: Several checks, instead of `healthCheck`. An address is healthy while `minimumChecks` of them
+                  pass.
+                type: array
+                maxItems: 8
+                minItems: 1
+                items:
+                  description: One of a service's `healthChecks`. It has its own `rise` and `fall`.
+                  type: object
+                  required:
+                  - name
+                  properties:
+                    protocol:
+                      description: '`HTTP` and `HTTPS` send a GET request, `TCP` connects, `GRPC` calls grpc.health.v1.Health,
+                        and `ICMP` sends a ping. Default: HTTP.'
+                      type: string
+                      enum:
+                      - HTTP
+                      - HTTPS
+                      - TCP
+                      - GRPC
+                      - ICMP
+                    port:
+                      description: Port to check. The default is the port of the target or endpoint.
+                      type: integer
+                      minimum: 1
+                      maximum: 65535
+                    path:
+                      description: 'Path and query of the HTTP request. Default: /.'
+                      type: string
+                      maxLength: 2048
+                    host:
+                      description: Host header, gRPC authority and SNI. In a GlobalService, the default is the first of `hosts`.
+                      type: string
+                      maxLength: 260
+                    service:
+                      description: Service name in a `GRPC` check. The default checks the whole server.
+                      type: string
+                      maxLength: 1024
+                    headers:
+                      description: Additional request headers.
+                      type: array
+                      maxItems: 32
+                      items:
+                        description: A request header, or gRPC metadata. Set exactly one of `value` and `valueFile`.
+                        type: object
+                        required: *id001
+                        properties:
+                          name:
+                            description: Header name.
+                            type: string
+                            maxLength: 256
+                          value:
+                            description: Header value. Everybody who can read the resource can see it.
+                            type: string
+                            maxLength: 8192
+                          valueFile:
+                            description: File that holds the value, relative to `checks.secrets_dir` of the process that runs
+                              the check. In a fleet, a resource or annotation names it as `NAMESPACE/FILE`, with its own namespace.
+                            type: string
+                            maxLength: 255
+                          prefix:
+                            description: Text to put before the file's content, such as `"Bearer "`.
+                            type: string
+                            maxLength: 8192
+                    tls:
+                      description: Certificate verification. For `GRPC` and `TCP`, this field also turns TLS on, and `{}`
+                        is enough.
+                      type: object
+                      properties:
+                        insecureSkipVerify:
+                          description: 'Accept any certificate. Only `minValidity` still applies. Default: false.'
+                          type: boolean
+                        ca:
+                          description: CA certificates (PEM) to trust instead of the system's CAs.
+                          type: string
+                          maxLength: 65536
+                        caFile:
+                          description: File with those certificates, relative to `checks.secrets_dir` of the process that
+                            runs the check.
+                          type: string
+                          maxLength: 255
+                        serverName:
+                          description: Name to send as SNI and to verify the certificate against. The default is `host`.
+                          type: string
+                          maxLength: 253
+                        minValidity:
+                          description: Fail the check if the server's certificate expires within this time, such as `7d`.
+                          type: string
+                          pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                        certFile:
+                          description: File with a client certificate (PEM) and its issuers, relative to `checks.secrets_dir`
+                            of the process that runs the check. In a fleet, a resource or annotation names it as `NAMESPACE/FILE`.
+                          type: string
+                          maxLength: 255
+                        keyFile:
+                          description: File with the unencrypted private key of `certFile`, named in the same way. It may
+                            be the same file.
+                          type: string
+                          maxLength: 255
+                    send:
+                      description: Text that a `TCP` check sends as soon as it has connected. Everybody who can read the resource
+                        can see it.
+                      type: string
+                      maxLength: 1024
+                      minLength: 1
+                    sendHex:
+                      description: Bytes to send, in hexadecimal, instead of `send`.
+                      type: string
+                      maxLength: 4096
+                    expect:
+                      description: The healthy response. By default, HTTP needs a status from 200 to 399, and TCP needs no
+                        response.
+                      type: object
+                      properties:
+                        status:
+                          description: Healthy statuses and ranges, such as `[200, 401]`, `[200-299]` or `[2xx]`. A check
+                            follows no redirect.
+                          type: array
+                          maxItems: 64
+                          minItems: 1
+                          items:
+                            x-kubernetes-preserve-unknown-fields: true
+                        body:
+                          description: Text that the first 64 KiB of the body must contain, after decompressing gzip or deflate.
+                            In a `TCP` check, the body is everything that the server sends.
+                          type: string
+                          maxLength: 1024
+                          minLength: 1
+                        hex:
+                          description: Bytes that a `TCP` check must receive, in hexadecimal, instead of `body`.
+                          type: string
+                          maxLength: 4096
+                    interval:
+                      description: 'Time between the starts of two checks of one address. Checks of one address never overlap.
+                        Default: 5s.'
+                      type: string
+                      pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                    timeout:
+                      description: 'Time limit of a whole check, from connecting to the end of the response. Default: 2s.'
+                      type: string
+                      pattern: ^\s*(0|(?:(\d+(?:\.\d*)?|\.\d+)(ns|us|µs|ms|s|m|h|d))+)\s*$
+                    rise:
+                      description: 'Consecutive successes that make an unhealthy address healthy. Default: 2.'
+                      type: integer
+                      minimum: 1
+                      maximum: 100
+                    fall:
+                      description: 'Consecutive failures that make an address unhealthy. Default: 3.'
+                      type: integer
+                      minimum: 1
+                      maximum: 100
+                    name:
+                      description: The name that targets, failure reasons and `gtm explain` use for this check.
+                      type: string
+                      pattern: ^[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
+              minimumChecks:
+                description: The number of `healthChecks` that must pass. The default is all of them.
+                type: integer
+                minimum: 1
               routing:
                 description: Load balancing and failover across clusters.
                 type: object

@@ -244,7 +244,7 @@ def _gaps_for_rule(
     for gap in sorted((*verdict.undetected, *verdict.standby_gaps), key=lambda gap: gap.service):
         spec = services[ServiceKey.parse(gap.service)].spec
         checked = [target.check for target in spec.targets or () if target.cluster == cluster]
-        if checked and spec.health_check and not any(checked):
+        if checked and spec.has_checks and not any(checked):
             continue  # unchecked on purpose, such as a CDN
         if rule is (targets if checked else balancers if gap.cause in _BALANCER_CAUSES else witnesses):
             gaps.append(gap)

@@ -15,7 +15,7 @@ from gtm.model.plan import ClusterVerdict, RoutingPlan
 from gtm.model.vote import Vantage
 from gtm.model.world import World
 from gtm.routing.inputs.service import service_inputs_of
-from gtm.routing.target_status import TargetStatus, WitnessVote, target_statuses
+from gtm.routing.target_status import CheckStatus, TargetStatus, WitnessVote, target_statuses
 
 AddressHealthLabel = Literal["unhealthy", "disputed", "healthy", "unchecked"]
 MAX_CHANGES = 20
@@ -49,6 +49,10 @@ class AddressCheck(msgspec.Struct, frozen=True, kw_only=True):
     """The result of each witness that has one."""
     history: tuple[CheckChange, ...]
     """The last 20 changes of state since this process started, oldest first."""
+    checks: tuple[CheckStatus, ...] | msgspec.UnsetType = msgspec.UNSET
+    """Each of the service's `healthChecks`. Absent for a single `healthCheck`."""
+    minimum_checks: int | msgspec.UnsetType = msgspec.UNSET
+    """The number of `checks` that must pass."""
 
 
 class CheckTable:
@@ -79,7 +83,7 @@ class CheckTable:
                     list(_gateway_statuses(cluster, verdict, cluster_vantages, voting_witnesses)),
                 )
         for key, document in world.global_services().items():
-            if not (document.spec.targets or document.spec.health_check or key in world.target_votes):
+            if not (document.spec.targets or document.spec.has_checks or key in world.target_votes):
                 continue
             votes = world.target_votes.get(key)
             ledger = world.service_ledgers.get(key)
@@ -126,6 +130,8 @@ class CheckTable:
                     state=state,
                     votes=status.votes,
                     history=history,
+                    checks=status.checks,
+                    minimum_checks=status.minimum_checks,
                 )
             )
 

@@ -278,7 +278,7 @@ def service_view(world: World, service: ServiceKey, plan: ServicePlan) -> ApiJso
 
 def _target_rows(world: World, service: ServiceKey) -> list[TargetStatus]:
     document = world.global_services().get(service)
-    if document is None or not (document.spec.targets or document.spec.health_check):
+    if document is None or not (document.spec.targets or document.spec.has_checks):
         return []
     overrides = overrides_by_cluster(world)
     return target_statuses(world, service_inputs_of(world, view_fleet(world), overrides, service, document))

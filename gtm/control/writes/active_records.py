@@ -275,7 +275,7 @@ def _plan_services(world: World, services: Sequence[ServiceKey]) -> RoutingPlan:
 def _unused_check(world: World, previous: GlobalService | None, service: GlobalService) -> Iterator[Finding]:
     """Agents do not run a GlobalService's check, so a replica without its own check would pass."""
     spec = service.spec
-    if spec.health_check is None:
+    if not spec.has_checks:
         return
     reports = world.services.get(service.service, Map())
     unchecked = {name for name, report in reports.items() if report.unsupported_check == NO_CHECK}
@@ -285,10 +285,10 @@ def _unused_check(world: World, previous: GlobalService | None, service: GlobalS
     message = "checks only targets and external load balancers, not the endpoints of agents"
     if unchecked:
         message += f", so nothing identifies the leader in {', '.join(sorted(unchecked))}"
-    is_stored = previous and _is_single_active(previous) and previous.spec.health_check == spec.health_check
+    is_stored = previous and _is_single_active(previous) and previous.spec.checks == spec.checks
     hint = "put it in the Service's annotation gtm.internal/health-check, or in health_check of services.yaml"
     severity = Severity.ERROR if unchecked and not is_stored else Severity.WARNING
-    yield finding_on(severity, service, "spec.healthCheck", message, hint)
+    yield finding_on(severity, service, f"spec.{spec.check_path(next(iter(spec.checks)))}", message, hint)
 
 
 def _is_single_active(service: GlobalService | None) -> bool:

@@ -13,8 +13,6 @@ from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.multicluster.implicit_services import is_implied
 
-_PATH = "spec.healthCheck.headers"
-
 
 def check_secret_owners(
     world: World, documents: Iterable[Document], *, is_restore: bool = False
@@ -26,20 +24,21 @@ def check_secret_owners(
     wanted = list(_foreign_secrets_of(documents))
     if not wanted or _has_one_owner(world):
         return
-    stored = {secret for _, secret in _foreign_secrets_of(world.global_services().values())}
-    for service, secret in wanted:
+    stored = {secret for _, _, secret in _foreign_secrets_of(world.global_services().values())}
+    for service, path, secret in wanted:
         if is_restore or secret in stored:
             message = f"{secret.problem}, which keeps it only while a stored check names it"
-            yield finding_on(Severity.WARNING, service, _PATH, message, secret.fix)
+            yield finding_on(Severity.WARNING, service, path, message, secret.fix)
         else:
-            yield finding_on(Severity.ERROR, service, _PATH, secret.problem, secret.fix)
+            yield finding_on(Severity.ERROR, service, path, secret.problem, secret.fix)
 
 
-def _foreign_secrets_of(documents: Iterable[Document]) -> Iterator[tuple[GlobalService, ForeignSecret]]:
+def _foreign_secrets_of(documents: Iterable[Document]) -> Iterator[tuple[GlobalService, str, ForeignSecret]]:
     for document in documents:
         if isinstance(document, GlobalService):
-            for secret in foreign_secrets(document.service.namespace, document.spec.health_check):
-                yield document, secret
+            for name, check in document.spec.checks.items():
+                for secret in foreign_secrets(document.service.namespace, check):
+                    yield document, f"spec.{document.spec.check_path(name)}.headers", secret
 
 
 def _has_one_owner(world: World) -> bool:

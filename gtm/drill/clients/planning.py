@@ -223,7 +223,11 @@ class _Planner:
             known = (
                 [target.address_or_cname for target in destinations[name].all] if name in destinations else []
             )
-            ports = [check.port for check in checks if check.cluster == name and check.port]
+            ports = [
+                check.port
+                for check in checks
+                if check.cluster == name and check.port and not check.is_redirected
+            ]
             ports += [gateway.ports.public for gateway in in_rotation]
             targets = [target for target in resource.spec.targets or () if target.cluster == name]
             dialled = {check.address_or_host_name for check in checks if check.cluster == name}

@@ -34,6 +34,10 @@ def manager_rejection(provider: HttpProvider, service: str, checks: Sequence[Hea
         return f"the health check of {service} does not use the secret file {foreign[0]} in this way"
     if not provider.secret_headers:
         return ""
+    sent = {each.value_file for each in provider.secret_headers}
+    checks = [check for check in checks if sent <= {header.value_file for header in check.headers}]
+    if not checks:
+        return f"no health check of {service} sends these secret files together"
     if not provider.url.startswith("https://") and all(check.uses_tls for check in checks):
         return f"the health check of {service} sends its secret only over TLS"
     # Other services may share an address, and the Host header would choose among them.

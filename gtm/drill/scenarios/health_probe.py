@@ -33,14 +33,20 @@ def health_probe(
 
     With `has_secrets`, the runner has the check's files. Otherwise `ca` replaces a `caFile`.
     """
-    service, check = plan.services[name], spec.health_check
+    service = plan.services[name]
     if not service.hosts:
         return "it has no host name in DNS"
-    if check is None:
+    if not spec.has_checks:
         return "it has no health check"
+    names = _client_checks(spec) if spec.health_checks else [""]
+    if len(names) != 1:
+        return f"{len(names)} of its health checks send HTTP requests to the addresses that clients use"
+    if spec.tolerated_check_failures:
+        return "with its minimumChecks, a healthy address can fail any one health check"
+    check = spec.checks[names[0]]
     if check.protocol not in ("HTTP", "HTTPS"):
         return f"its health check uses {check.protocol}"
-    requests = _checked_requests(plan, service, spec, check, site)
+    requests = _checked_requests(plan, service, spec, names[0], site)
     if isinstance(requests, str):
         return requests
     if len(requests) > 1:
@@ -80,11 +86,21 @@ def statuses_in(statuses_and_ranges: Iterable[int | str]) -> tuple[int, ...]:
     )
 
 
+def _client_checks(spec: GlobalServiceSpec) -> list[str]:
+    """Return the names of the HTTP checks that no target sends to another address."""
+    return [
+        name
+        for name, check in spec.checks.items()
+        if check.protocol in ("HTTP", "HTTPS")
+        and not any(target.settings_of(name).address for target in spec.targets or ())
+    ]
+
+
 def _checked_requests(
-    plan: RoutingPlan, service: ServicePlan, spec: GlobalServiceSpec, check: HealthCheck, site: str
+    plan: RoutingPlan, service: ServicePlan, spec: GlobalServiceSpec, check_name: str, site: str
 ) -> set[tuple[int, str]] | str:
     """Return each port and Host header that witnesses use where the probe will go, or an obstacle."""
-    requests = set()
+    requests, check = set(), spec.checks[check_name]
     for cluster in _serving_clusters(service, site):
         targets = [target for target in spec.targets or () if target.cluster == cluster]
         own = service.clusters[cluster].public_gateways if cluster in service.clusters else ()
@@ -92,8 +108,9 @@ def _checked_requests(
         is_checked = all(target.check and not target.check_address for target in targets)
         if not (is_checked and (targets or gateways) and all(each.is_foreign for each in gateways)):
             return f"its health check does not go to the addresses that clients use in {cluster}"
+        settings = [target.settings_of(check_name) for target in targets]
         requests |= {
-            (each.port or check.default_port or 0, each.host or check.host or "") for each in targets
+            (each.port or check.default_port or 0, each.host or check.host or "") for each in settings
         }
         requests |= {(check.port or each.ports.public, check.host or "") for each in gateways}
     return requests

@@ -21,9 +21,12 @@ def scenario_limits(
     only_checked = [
         service
         for service in sorted(paths.keys() & specs.keys())
-        if (check := specs[service].health_check)
-        and check.protocol in ("HTTP", "HTTPS")
-        and paths[service] == {_path_of(f"http://host{check.path}")}
+        if paths[service]
+        <= {
+            _path_of(f"http://host{check.path}")
+            for check in specs[service].checks.values()
+            if check.protocol in ("HTTP", "HTTPS")
+        }
     ]
     limits = []
     if only_checked:

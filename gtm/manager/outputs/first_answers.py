@@ -70,9 +70,11 @@ class FirstAnswers:
         self._has_saved_votes = True
         for key, service in world.global_services().items():
             vote = checker.saved_votes.get(key) or _vote_of(world, key, self._name)
-            if vote and service.spec.health_check:
-                targets = with_provisional_passes(vote).targets
-                checker.saved_votes[key] = msgspec.structs.replace(vote, targets=targets)
+            if vote and service.spec.has_checks:
+                old = with_provisional_passes(vote)
+                checker.saved_votes[key] = msgspec.structs.replace(
+                    vote, targets=old.targets, checks=old.checks
+                )
 
     def save(self) -> None:
         """Save the results at a stop. Without them, the next start waits for its first checks."""

@@ -11,7 +11,10 @@ ADDED_IN: dict[str, str] = {
     "DnsZone.spec.defaultRouting.orderByLocality": "0.9.0",
     "GlobalService.spec.healthCheck.tls.certFile": "0.9.0",
     "GlobalService.spec.healthCheck.tls.keyFile": "0.9.0",
+    "GlobalService.spec.healthChecks": "0.9.0",
+    "GlobalService.spec.minimumChecks": "0.9.0",
     "GlobalService.spec.routing.orderByLocality": "0.9.0",
+    "GlobalService.spec.targets.*.checks": "0.9.0",
 }
 """The first release that reads each addition since the minimum version. A test finds any missing entry.
 

@@ -6,6 +6,7 @@ from typing import Literal, Self
 from pydantic import ValidationInfo, model_validator
 
 from gtm.model.document.binding_rules import binding_errors
+from gtm.model.document.check_rules import check_errors
 from gtm.model.document.multivalue_rules import multivalue_errors
 from gtm.model.document.service_fields import ServiceFields
 from gtm.model.document.service_routing import (
@@ -63,14 +64,7 @@ class GlobalServiceSpec(ServiceFields):
         errors += [*multivalue_errors(self), *binding_errors(self)]
         if not self.ports and not self.targets:
             raise ValueError("ports: is missing; a service needs at least one port, or targets")
-        needs_port = not self.ports and any(target.check and not target.port for target in self.targets or ())
-        if needs_port and self.health_check is not None and self.health_check.default_port is None:
-            errors.append(f"healthCheck.port: is missing, and {self.health_check.protocol} has no default")
-        is_ping = self.health_check is not None and self.health_check.protocol == "ICMP"
-        if is_ping and any(target.port for target in self.targets or ()):
-            errors.append("targets: an ICMP health check uses no port; remove port from the targets")
-        if is_ping and any(target.host for target in self.targets or ()):
-            errors.append("targets: an ICMP health check sends no Host header; remove host from the targets")
+        errors += check_errors(self)
         if len(set(self.hosts)) != len(self.hosts):
             errors.append("hosts: a host is listed twice")
         if len({port.name for port in self.ports}) != len(self.ports):

@@ -9,7 +9,7 @@ from typing import Annotated, Literal, Self
 
 from pydantic import AfterValidator, Field, model_validator
 
-from gtm.model.document_base import Part, ValidPortNumber, raise_validation_errors
+from gtm.model.document_base import Label, Part, ValidPortNumber, raise_validation_errors
 from gtm.model.ids import PemText
 from gtm.model.syntax.quantity import Duration, HealthCheckDuration
 
@@ -310,3 +310,10 @@ class HealthCheck(Part):
             ]
         )
         return self
+
+
+class NamedHealthCheck(HealthCheck):
+    """One of a service's `healthChecks`. It has its own `rise` and `fall`."""
+
+    name: Label
+    """The name that targets, failure reasons and `gtm explain` use for this check."""

@@ -7,7 +7,7 @@ from pydantic import Field, model_validator
 
 from gtm.model.document.dns.ttl import TtlPart
 from gtm.model.document.export_to import ExportTo
-from gtm.model.document.health_check import HealthCheck
+from gtm.model.document.health_check import HealthCheck, NamedHealthCheck
 from gtm.model.document.rate_limits import RateLimitsPart
 from gtm.model.document.resilience import AdaptiveConcurrency, IdempotentMethod, ServiceRetryBudget
 from gtm.model.document.service_routing import (
@@ -161,6 +161,10 @@ class ServiceFields(Part):
     targets replace its gateways."""
     health_check: HealthCheck | None = None
     """How witnesses check `targets` and the external load balancers that agents discover."""
+    health_checks: tuple[NamedHealthCheck, ...] | None = Field(default=None, min_length=1, max_length=8)
+    """Several checks, instead of `healthCheck`. An address is healthy while `minimumChecks` of them pass."""
+    minimum_checks: Annotated[int | None, NOT_BOOLEAN] = Field(default=None, ge=1)
+    """The number of `healthChecks` that must pass. The default is all of them."""
     routing: Routing = Routing()
     """Load balancing and failover across clusters."""
     capacity: CapacityPart | None = None
@@ -198,3 +202,24 @@ class ServiceFields(Part):
     stream_window_mib: Annotated[int | None, NOT_BOOLEAN] = Field(default=None, ge=1, le=16)
     """The HTTP/2 flow-control window between clusters, in MiB. Raise it for large transfers on long links.
     A stalled stream holds this much memory in each gateway. The default is below 1 MiB."""
+
+    @property
+    def checks(self) -> dict[str, HealthCheck]:
+        """Every health check by name. The name of a single `healthCheck` is empty."""
+        if self.health_check:
+            return {"": self.health_check}
+        return {check.name: check for check in self.health_checks or ()}
+
+    @property
+    def has_checks(self) -> bool:
+        """Whether it has `healthCheck` or `healthChecks`."""
+        return self.health_check is not None or self.health_checks is not None
+
+    @property
+    def tolerated_check_failures(self) -> int:
+        """The number of `checks` that can fail at a healthy address."""
+        return len(self.checks) - self.minimum_checks if self.minimum_checks else 0
+
+    def check_path(self, name: str) -> str:
+        """Return the path of one of `checks` in the spec."""
+        return f"healthChecks[{list(self.checks).index(name)}]" if name else "healthCheck"

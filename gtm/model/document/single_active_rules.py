@@ -63,8 +63,10 @@ def single_active_errors(spec: ServiceFields) -> Iterator[str]:
                 yield f"{path}: {effect}, which contradicts singleActive: {routing.single_active}; remove it"
     if spec.stream_window_mib is not None:
         yield "streamWindowMib: is not supported with singleActive; remove it"
-    if follows_checks and spec.targets and spec.health_check is None:
+    if follows_checks and spec.targets and not spec.has_checks:
         yield "healthCheck: is missing; singleActive: healthCheck needs a check that only the leader passes"
+    if follows_checks and spec.tolerated_check_failures > 0:
+        yield "minimumChecks: would let a replica pass although it fails the leader's check; remove it"
     for index, target in enumerate(spec.targets or ()):
         if follows_checks and not target.check:
             yield f"targets[{index}].check: singleActive: healthCheck must check every target"
@@ -76,6 +78,7 @@ def _leader_errors(spec: ServiceFields) -> Iterator[str]:
         "targets": spec.targets and "targets, which clients reach without a gateway",
         "headless": spec.headless and "a headless service, which clients reach without a gateway",
         "healthCheck": spec.health_check and unsupported_by_gateways(spec.health_check),
+        "healthChecks": spec.health_checks and "several checks",
     }
     for index, port in enumerate(spec.ports):
         unsupported[f"ports[{index}].protocol"] = port.protocol != "TCP" and f"{port.protocol}, only TCP"

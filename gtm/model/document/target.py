@@ -25,6 +25,25 @@ CnameHostName = Annotated[str, AfterValidator(_canonical_name)]
 """The target of a CNAME record, in lower case and without a final dot."""
 
 
+class TargetCheckPart(Part):
+    """Where a target sends one of the service's `healthChecks`."""
+
+    address: Annotated[str, AfterValidator(canonical_ip_or_host_name)] | None = None
+    """An IP address or host name to check instead of the target, such as its site's database. DNS never
+    returns it. A host name passes while any of its addresses does."""
+    port: ValidPortNumber | None = None
+    """The port to check. The default is the check's `port`."""
+    host: Authority | None = None
+    """The Host header, gRPC authority and SNI. The default is the check's `host`."""
+
+    def __str__(self) -> str:
+        parts = {"at": self.address, "port": self.port, "host": self.host}
+        return " ".join(f"{word} {value}" for word, value in parts.items() if value)
+
+
+_NO_SETTINGS = TargetCheckPart.model_construct()
+
+
 class ServiceTargetPart(Part):
     """A load balancer, VM or CDN that serves the service without an agent."""
 
@@ -35,7 +54,7 @@ class ServiceTargetPart(Part):
     cname: CnameHostName | None = None
     """A host name that DNS returns as a CNAME record. It is healthy while any of its addresses is."""
     check: bool = True
-    """Whether `healthCheck` applies. An unchecked target always counts as healthy."""
+    """Whether health checks apply. An unchecked target always counts as healthy."""
     check_address: Annotated[str, AfterValidator(canonical_ip_or_host_name)] | None = None
     """An IP address or host name to check instead of the target. DNS never returns it. A host name is healthy
     while any of its addresses is."""
@@ -43,6 +62,9 @@ class ServiceTargetPart(Part):
     """The port to check. The default is the port of `healthCheck`."""
     host: Authority | None = None
     """The Host header, gRPC authority and SNI of its check. The default is `healthCheck.host`."""
+    checks: dict[Label, TargetCheckPart] | None = None
+    """Another address, port or host for some of the service's `healthChecks`, by name. With `healthChecks`,
+    this field replaces `checkAddress`, `port` and `host`."""
     weight: Annotated[int | None, NOT_BOOLEAN] = Field(default=None, ge=0, le=255)
     """Its share among the healthy targets of its cluster. The default is 1, and 0 makes it a standby. If any
     target of a cluster has a weight, each DNS answer has one of the cluster's addresses."""
@@ -53,6 +75,8 @@ class ServiceTargetPart(Part):
             raise ValueError("address: set either address or cname")
         if self.check_address and not self.check:
             raise ValueError("checkAddress: has no effect with check: false; remove one of them")
+        if self.checks and not self.check:
+            raise ValueError("checks: has no effect with check: false; remove one of them")
         if self.check_address and self.address and not self.is_ip:
             raise ValueError(
                 "checkAddress: requires an IP address or a cname, because each address of a host name has "
@@ -73,7 +97,15 @@ class ServiceTargetPart(Part):
             key = f"[{key}]:{self.port}" if ":" in key else f"{key}:{self.port}"
         if self.check_address is not None:
             key = f"{key} (checked at {self.check_address})"
+        if self.checks:
+            key = f"{key} ({', '.join(f'{name} {self.checks[name]}' for name in sorted(self.checks))})"
         return key if self.host is None else f"{key} (host {self.host})"
+
+    def settings_of(self, check_name: str) -> TargetCheckPart:
+        """Return what the target changes about one of its service's `checks`."""
+        if check_name:
+            return (self.checks or {}).get(check_name, _NO_SETTINGS)
+        return TargetCheckPart.model_construct(address=self.check_address, port=self.port, host=self.host)
 
     @property
     def is_ip(self) -> bool:

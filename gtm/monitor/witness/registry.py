@@ -103,7 +103,7 @@ class WitnessView:
         prefixes = {key(cluster) for cluster in self._probed_clusters for key in (keys.profile, keys.bundle)}
         # A profile tells whether a cluster with targets has an agent, and so a witness.
         prefixes |= {keys.profile(cluster) for cluster in world.clusters().keys() & world.target_clusters()}
-        if any(service.spec.health_check for service in world.global_services().values()):
+        if any(service.spec.has_checks for service in world.global_services().values()):
             prefixes.add(keys.profile(self._name))
         reports = {
             f"clusters/{cluster}/services/"

@@ -20,7 +20,6 @@ from gtm.health.ingress_hosts import Ingress, check_inputs, find_ingresses
 from gtm.health.quorum import clusters_probed_by
 from gtm.health.target_checks import WantedCheck, assigned_services, service_checks
 from gtm.model.changes import changed_keys
-from gtm.model.check_failure import kind_of
 from gtm.model.hosts.host_services import HostServices, group_by_host
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.persistent_map import Map
@@ -28,7 +27,7 @@ from gtm.model.report import ServiceReport
 from gtm.model.server_certificate import OverdueServerCertificate
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.syntax.target_address import address_in_target_key
-from gtm.model.vote import UNRESOLVED, AddressVote, LateChecks, TargetVotes
+from gtm.model.vote import UNRESOLVED, AddressVote, CheckVotes, LateChecks, TargetVotes
 from gtm.model.world import World
 from gtm.monitor.checks.allow_list import why_outside_allow_list
 from gtm.monitor.checks.resolver import BlockingHostLookup, HostResolution, Resolver
@@ -38,6 +37,7 @@ from gtm.monitor.checks.target import AddressHealth as CheckResult
 from gtm.monitor.checks.target import CheckTarget
 from gtm.monitor.witness.ingress_monitor import IngressMonitor
 from gtm.monitor.witness.ingress_requests import IngressRequests
+from gtm.monitor.witness.named_checks import NamedChecks, votes_of
 from gtm.monitor.witness.settings import WitnessTiming
 
 _log = structlog.get_logger()
@@ -47,7 +47,9 @@ _PAUSE_PER_UPDATE_TIME = 9
 """An update reads every ingress, so a stream of changes would otherwise leave no time for the checks."""
 _FIRST_CHECK_MARGIN_S, _FIRST_CHECK_POLL_S = 0.25, 0.02
 """The margin lets a check end that starts with the wait and runs into its timeout."""
-_ServiceAndTarget = tuple[ServiceKey, str]
+_CheckKey = tuple[ServiceKey, str, str]
+"""A service, a target's key and the name of a check, which is empty except in `healthChecks`."""
+_WantedByTarget = dict[str, dict[str, WantedCheck]]
 _OwnVoteByAddress = dict[str, AddressVote]
 _ReportsByService = Map[ServiceKey, Map[ClusterName, ServiceReport]]
 
@@ -97,17 +99,18 @@ class TargetChecker:
         self._results: dict[ServiceKey, dict[str, _OwnVoteByAddress]] = {}
         self._votes: dict[ServiceKey, TargetVotes] = {}
         self._changed_services: set[ServiceKey] = set()
-        self._errors: dict[_ServiceAndTarget, str] = {}
+        self._named_checks: dict[ServiceKey, dict[str, NamedChecks]] = {}
+        self._errors: dict[_CheckKey, str] = {}
         self._resolver = Resolver(lookup)
-        self._lookups: dict[_ServiceAndTarget, asyncio.Task[None]] = {}
+        self._lookups: dict[_CheckKey, asyncio.Task[None]] = {}
         outcomes = Counter("gtm_witness_checks", "Health checks of targets", ["result"], registry=registry)
         counters = {result: outcomes.labels(result) for result in ("passed", "failed", "local_error")}
-        self._scheduler = CheckScheduler[_ServiceAndTarget](
+        self._scheduler = CheckScheduler[_CheckKey](
             settings,
             self._on_check_change,
             on_outcome=lambda result: counters[result].inc(),
             lookup=lookup,
-            failure_group_of=operator.itemgetter(0),
+            failure_group_of=operator.itemgetter(0, 2),
             on_late=Counter(
                 "gtm_witness_late_checks", "Health checks that started an interval late", registry=registry
             ).inc,
@@ -133,9 +136,9 @@ class TargetChecker:
         """Why some targets cannot be checked, with one example, or empty."""
         if not self._errors:
             return ""
-        (service, target), error = min(self._errors.items())
+        (service, target, name), error = min(self._errors.items())
         others_note = f" and {len(self._errors) - 1} more" if len(self._errors) > 1 else ""
-        return f"{target} of {service}{others_note}: {error}"
+        return f"{target} of {service}{others_note}: {f'check {name}: ' if name else ''}{error}"
 
     def overdue_certificates(self) -> list[OverdueServerCertificate]:
         """Return the certificates that the checks have seen, and that should have been renewed."""
@@ -158,7 +161,7 @@ class TargetChecker:
                 key
                 for key, results in own_checks.items()
                 if not results
-                and (service, key) in self._errors
+                and self._has_error(service, key)
                 and not is_address(address_in_target_key(key))
             )
             vote = TargetVotes(
@@ -166,6 +169,8 @@ class TargetChecker:
                 | ingress_vote.targets,
                 hosts=ingress_vote.hosts,
                 errors=errors or msgspec.UNSET,
+                checks={key: dict(each.by_name) for key, each in self._named_checks.get(service, {}).items()}
+                or msgspec.UNSET,
             )
             if vote != self._votes.get(service):
                 self._votes[service] = vote
@@ -174,17 +179,14 @@ class TargetChecker:
 
     def votes_to_save(self) -> dict[ServiceKey, TargetVotes]:
         """Return the votes with each address's `streak`, from which the next process continues."""
-        saved = {}
-        for service, vote in self.votes().items():
-            targets = {}
-            for target, results in vote.targets.items():
-                streaks = self._scheduler.streaks((service, target))
-                targets[target] = {
-                    address: msgspec.structs.replace(result, streak=streaks.get(address, 0))
-                    for address, result in results.items()
-                }
-            saved[service] = msgspec.structs.replace(vote, targets=targets)
-        return saved
+
+        def with_streak(
+            service: ServiceKey, target: str, name: str, address: str, vote: AddressVote
+        ) -> AddressVote:
+            streak = self._scheduler.streaks((service, target, name)).get(address, 0)
+            return msgspec.structs.replace(vote, streak=streak)
+
+        return {key: vote.with_results(partial(with_streak, key)) for key, vote in self.votes().items()}
 
     async def wait_for_first_checks(self) -> None:
         """Wait until each checked address has a result, for at most its timeout. `run` must be running."""
@@ -232,8 +234,15 @@ class TargetChecker:
             target
             for service, targets in self._results.items()
             for target, results in targets.items()
-            if not results and (service, target) not in self._errors
+            if not results and not self._has_error(service, target)
         }
+
+    def _has_error(self, service: ServiceKey, target: str) -> bool:
+        return any((service, target, name) in self._errors for name in self._check_names(service, target))
+
+    def _check_names(self, service: ServiceKey, target: str) -> Collection[str]:
+        named = self._named_checks.get(service, {}).get(target)
+        return named.by_name if named else ("",)
 
     def set_store_reachable(self, *, is_reachable: bool) -> None:
         """Say whether the witness reaches etcd. If not, an agent that it does not hear counts as silent."""
@@ -275,7 +284,7 @@ class TargetChecker:
         world = self._with_host_services(world)
         if before is None or world.documents is not before.documents:
             self._checked_services = {
-                key for key, resource in world.global_services().items() if resource.spec.health_check
+                key for key, resource in world.global_services().items() if resource.spec.has_checks
             }
         old_reports, self._reports, self._inputs = self._reports, world.services, inputs
         return (
@@ -340,72 +349,112 @@ class TargetChecker:
         self._update_silence(world)
         self._notify()
 
-    def _changed_checks(self, world: World) -> dict[ServiceKey, dict[str, WantedCheck]]:
+    def _changed_checks(self, world: World) -> dict[ServiceKey, _WantedByTarget]:
         """Return the checks of each service whose resource, reports or gateways have changed, by target."""
         services = assigned_services(world, self._name)
         before, self._inputs_by_service = self._inputs_by_service, {}
-        changed: dict[ServiceKey, dict[str, WantedCheck]] = {
+        changed: dict[ServiceKey, _WantedByTarget] = {
             service: {} for service in self._results if service not in services
         }
         for service, resource in services.items():
             inputs = self._inputs_by_service[service] = resource, world.services.get(service), world.profiles
             if service not in before or any(map(operator.is_not, inputs, before[service])):
-                changed[service] = {check.target_key: check for check in service_checks(world, resource)}
+                changed[service] = {}
+                for check in service_checks(world, resource):
+                    changed[service].setdefault(check.target_key, {})[check.name] = check
         return changed
 
     def _replace_checks(
+        self, world: World, checks_by_service: Mapping[ServiceKey, _WantedByTarget], group: asyncio.TaskGroup
+    ) -> None:
+        checked: dict[_CheckKey, CheckTarget] = {}
+        unchecked: list[_CheckKey] = []
+        saved: dict[_CheckKey, dict[str, CheckResult]] = {}
+        is_agent = self._is_agent(world)
+        for service, by_target in checks_by_service.items():
+            wanted = {
+                (service, target, name): check
+                for target, checks in by_target.items()
+                for name, check in checks.items()
+            }
+            known = {key: self._last_known_results(world, key, check) for key, check in wanted.items()}
+            for target in self._results.get(service, ()):
+                for name in self._check_names(service, target):
+                    if (key := (service, target, name)) not in wanted:
+                        self._errors.pop(key, None)
+                        self._stop_lookup(key)
+                        unchecked.append(key)
+            self._reset_results(world, service, by_target, known)
+            for key, check in wanted.items():
+                if check_target := _check_target(check):
+                    self._stop_lookup(key)
+                    checked[key] = check_target
+                    saved[key] = self._saved_health(world, key, known[key], is_agent=is_agent)
+                else:
+                    self._start_lookup(key, check.address_or_host_name, group)
+                    unchecked.append(key)
+        self._scheduler.change(checked, unchecked, saved)
+        for key in checked.keys() & self._errors.keys():
+            self._on_check_change(key)  # The scheduler forgets the error of a check that has changed.
+
+    def _reset_results(
         self,
         world: World,
-        checks_by_service: Mapping[ServiceKey, Mapping[str, WantedCheck]],
-        group: asyncio.TaskGroup,
+        service: ServiceKey,
+        by_target: _WantedByTarget,
+        known: Mapping[_CheckKey, _OwnVoteByAddress],
     ) -> None:
-        checked: dict[_ServiceAndTarget, CheckTarget] = {}
-        unchecked: list[_ServiceAndTarget] = []
-        for service, checks in checks_by_service.items():
-            results = {key: self._last_known_results(world, service, check) for key, check in checks.items()}
-            for target in self._results.pop(service, {}).keys() - checks.keys():
-                self._errors.pop((service, target), None)
-                self._stop_lookup((service, target))
-                unchecked.append((service, target))
-            if results:
-                self._results[service] = results
-            self._changed_services.add(service)
-            for target, check in checks.items():
-                if check_target := _check_target(check):
-                    self._stop_lookup((service, target))
-                    checked[service, target] = check_target
-                else:
-                    self._start_lookup((service, target), check.address_or_host_name, group)
-                    unchecked.append((service, target))
-        is_agent = self._is_agent(world)
-        saved = {key: self._take_saved_health(world, key, is_agent=is_agent) for key in checked}
-        self._scheduler.change(checked, unchecked, saved)
+        """Keep the results of these checks only, and combine those of `healthChecks` again."""
+        old_results, old_named = self._results.pop(service, {}), self._named_checks.pop(service, {})
+        self._changed_services.add(service)
+        if not by_target:
+            return
+        spec, results = world.global_services()[service].spec, self._results.setdefault(service, {})
+        host_names = {each.key for each in spec.targets or () if each.address and not each.is_ip}
+        for target, checks in by_target.items():
+            if "" in checks:
+                results[target] = _without_streaks(known[service, target, ""])
+                continue
+            running = old_named[target].by_name if target in old_named else {}
+            by_name = {
+                name: running.get(name)
+                or CheckVotes(
+                    results=_without_streaks(known[service, target, name]),
+                    checked_at=check.address_or_host_name if check.is_redirected else "",
+                )
+                for name, check in checks.items()
+            }
+            named = NamedChecks(target, by_name, spec.tolerated_check_failures, target in host_names)
+            self._named_checks.setdefault(service, {})[target] = named
+            stored = self._stored_vote(world, service).targets.get(target, {})
+            results[target] = named.combine(old_results.get(target, stored))
 
-    def _last_known_results(self, world: World, service: ServiceKey, check: WantedCheck) -> _OwnVoteByAddress:
-        target = check.target_key
+    def _stored_vote(self, world: World, service: ServiceKey) -> TargetVotes:
+        stored = world.target_votes[service].get(self._name) if service in world.target_votes else None
+        return self.saved_votes.get(service, stored) or TargetVotes()
+
+    def _last_known_results(self, world: World, key: _CheckKey, check: WantedCheck) -> _OwnVoteByAddress:
+        service, target, name = key
         if target in self._results.get(service, ()):
-            return self._results[service][target]
+            if not name:
+                return self._results[service][target]
+            named = self._named_checks.get(service, {}).get(target)
+            return named.by_name[name].results if named and name in named.by_name else {}
         if is_address(check.address_or_host_name) and why_outside_allow_list(
             check.address_or_host_name, self._allowed_networks
         ):
             return {}  # no check would ever correct the old result
-        stored = world.target_votes[service].get(self._name) if service in world.target_votes else None
-        vote = self.saved_votes.get(service, stored)
-        return vote.targets.get(target, {}) if vote else {}
+        return self._stored_vote(world, service).results_of(target, name)
 
-    def _take_saved_health(
-        self, world: World, key: _ServiceAndTarget, *, is_agent: bool
+    def _saved_health(
+        self, world: World, key: _CheckKey, votes: _OwnVoteByAddress, *, is_agent: bool
     ) -> dict[str, CheckResult]:
         """A pass may be old if another witness contradicts it. An agent does not see the others' votes."""
-        service, target = key
-        votes = self._results[service][target]
-        self._results[service][target] = {
-            address: msgspec.structs.replace(vote, streak=0) for address, vote in votes.items()
-        }
+        service, target, name = key
         contradicted = {
             address
             for witness, vote in world.target_votes.get(service, Map()).items()
-            for address, result in vote.targets.get(target, {}).items()
+            for address, result in vote.results_of(target, name).items()
             if witness != self._name and not result.healthy
         }
         return {
@@ -423,19 +472,19 @@ class TargetChecker:
     def _is_agent(self, world: World) -> bool:
         return self._name in world.clusters() and self._name not in world.planners()
 
-    def _start_lookup(self, key: _ServiceAndTarget, host_name: str, group: asyncio.TaskGroup) -> None:
+    def _start_lookup(self, key: _CheckKey, host_name: str, group: asyncio.TaskGroup) -> None:
         """Resolve a host name that has no health check, because DNS answers with its addresses."""
         if key not in self._lookups:
-            service, target = key
+            service, target, _ = key
             known = self._results[service][target]
             watch = self._resolver.watch(host_name, partial(self._on_resolution, key), known)
             self._lookups[key] = group.create_task(watch)
 
-    def _stop_lookup(self, key: _ServiceAndTarget) -> None:
+    def _stop_lookup(self, key: _CheckKey) -> None:
         if lookup := self._lookups.pop(key, None):
             lookup.cancel()
 
-    def _on_resolution(self, key: _ServiceAndTarget, resolution: HostResolution) -> None:
+    def _on_resolution(self, key: _CheckKey, resolution: HostResolution) -> None:
         addresses, error = resolution
         self._record_error(key, error)
         if addresses:
@@ -443,27 +492,28 @@ class TargetChecker:
         elif not error:
             self._set_results(key, {UNRESOLVED: AddressVote(False, "host name not found")})
 
-    def _on_check_change(self, key: _ServiceAndTarget) -> None:
+    def _on_check_change(self, key: _CheckKey) -> None:
         results = self._scheduler.results(key)
         self._record_error(key, max((health.local_error for health in results.values()), default=""))
-        decided = {
-            address: AddressVote(
-                health.healthy,
-                str(health.last_failure_reason),
-                failure_kind=kind_of(health.last_failure_reason).value if health.last_failure_reason else "",
-                provisional=health.provisional,
-                is_proven=health.is_proven,
-                fails_only_min_validity=health.fails_only_min_validity,
-            )
-            for address, health in results.items()
-            if health.healthy is not None
-        }
+        if key[2]:
+            self._set_named_results(key, results)
         # A name that has moved keeps its vote until one of its new addresses has a result.
-        if decided:
+        elif decided := votes_of(results):
             self._set_results(key, decided)
 
-    def _record_error(self, key: _ServiceAndTarget, error: str) -> None:
-        service, target = key
+    def _set_named_results(self, key: _CheckKey, results: Mapping[str, CheckResult]) -> None:
+        service, target, name = key
+        named = self._named_checks[service][target]
+        before = named.by_name[name]
+        named.record(name, results)
+        self._changed_services.add(service)
+        self._set_results(key, named.combine(self._results[service][target]))
+        after = named.by_name[name]
+        if _health_of(after.results) != _health_of(before.results) or after.errors != before.errors:
+            self._notify()
+
+    def _record_error(self, key: _CheckKey, error: str) -> None:
+        service, target, _ = key
         if bool(error) != (key in self._errors) and not self._results[service][target]:
             self._changed_services.add(service)
             self._notify()
@@ -472,8 +522,8 @@ class TargetChecker:
         else:
             self._errors.pop(key, None)
 
-    def _set_results(self, key: _ServiceAndTarget, results: _OwnVoteByAddress) -> None:
-        service, target = key
+    def _set_results(self, key: _CheckKey, results: _OwnVoteByAddress) -> None:
+        service, target, _ = key
         before = self._results[service][target]
         if results == before:
             return
@@ -522,6 +572,10 @@ def _check_target(check: WantedCheck) -> CheckTarget | None:
     return CheckTarget(
         check.check, check.address_or_host_name, check.port, is_load_balancer=check.is_load_balancer
     )
+
+
+def _without_streaks(results: _OwnVoteByAddress) -> _OwnVoteByAddress:
+    return {address: msgspec.structs.replace(vote, streak=0) for address, vote in results.items()}
 
 
 def _health_of(results: _OwnVoteByAddress) -> dict[str, tuple[bool, ...]]:

@@ -24,18 +24,21 @@ def unreliable_failover(resources: DocumentSet) -> Iterator[Finding]:
             yield finding_on(Severity.WARNING, zone, "spec.transfer.notify", message, "list every secondary")
 
 
+def _only_pings(service: GlobalService) -> bool:
+    return all(check.protocol == "ICMP" for check in service.spec.checks.values())
+
+
 def _check_health_check(service: GlobalService) -> Iterator[Finding]:
-    check = service.spec.health_check
-    if check is None:
-        return
-    if check.protocol == "ICMP":
-        message = "a machine still replies to pings after its server has crashed"
-        hint = "use ICMP only if no other protocol fits"
-        yield finding_on(Severity.WARNING, service, "spec.healthCheck.protocol", message, hint)
-    if check.tls is not None and check.tls.min_validity:
-        message = "sites that share a certificate all fail at once, while clients still accept it"
-        hint = "renew certificates earlier than this, or use 0s"
-        yield finding_on(Severity.WARNING, service, "spec.healthCheck.tls.minValidity", message, hint)
+    for name, check in service.spec.checks.items():
+        path = f"spec.{service.spec.check_path(name)}"
+        if check.protocol == "ICMP" and (service.spec.tolerated_check_failures or _only_pings(service)):
+            message = "a machine still replies to pings after its server has crashed"
+            hint = "use ICMP only if no other protocol fits"
+            yield finding_on(Severity.WARNING, service, f"{path}.protocol", message, hint)
+        if check.tls is not None and check.tls.min_validity:
+            message = "sites that share a certificate all fail at once, while clients still accept it"
+            hint = "renew certificates earlier than this, or use 0s"
+            yield finding_on(Severity.WARNING, service, f"{path}.tls.minValidity", message, hint)
 
 
 def _check_publication(publication: DnsPublication, resources: DocumentSet) -> Iterator[Finding]:

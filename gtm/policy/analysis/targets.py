@@ -34,10 +34,10 @@ def targets_unwatched(resources: DocumentSet) -> Iterator[Finding]:
                 path = f"spec.targets[{index}].address"
                 yield finding_on(Severity.WARNING, service, path, message, "check it for a typing error")
         clusters = list(dict.fromkeys(target.cluster for target in spec.targets))
-        if spec.health_check is None:
+        if not spec.has_checks:
             message = "is missing, so the loss of a target would not be detected"
             yield finding_on(Severity.WARNING, service, "spec.healthCheck", message, "add a health check")
-        checked_clusters = clusters if spec.health_check is not None else []
+        checked_clusters = clusters if spec.has_checks else []
         for name in checked_clusters:
             site = resources.clusters[name].site if name in resources.clusters else name
             # Without any Witness, the resources are for `gtm up`, which is its own witness.

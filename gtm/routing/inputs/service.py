@@ -190,7 +190,7 @@ def service_inputs_of(
     factor = overprovisioning_factor(spec, DEFAULT_FACTOR)
     counts = {name: _counts(reports.get(name), factor) for name in cluster_names}
     clusters_and_addresses = list(cluster_names) if overrides else []
-    if spec.targets or spec.health_check is not None or key in world.target_votes:
+    if spec.targets or spec.has_checks or key in world.target_votes:
         votes, failed = world.target_votes.get(key, Map()), frozenset(ledger.failed or ())
         drains = address_drains(
             (override for entries in overrides.values() for _, override in entries), service_name, world.clock

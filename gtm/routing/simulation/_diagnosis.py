@@ -81,7 +81,7 @@ class Diagnoser:
         """
         spec, survivors = self._fleet.services[key].spec, self._survivors
         has_targets = any(target.cluster == cluster for target in spec.targets or ())
-        witnesses = survivors.checkers(key) if spec.health_check else survivors.probers(cluster)
+        witnesses = survivors.checkers(key) if spec.has_checks else survivors.probers(cluster)
         witnesses.update(survivors.dns_nodes)
         blind = {name for name in witnesses if not self._notices(name, key, cluster, has_targets=has_targets)}
         if has_targets and (unchecked := self._unchecked_targets(key, cluster)):
@@ -97,16 +97,14 @@ class Diagnoser:
             return outage
         elif not blind:
             return self._without_witness_quorum(key, cluster, witnesses, has_targets=has_targets)
-        if has_targets or spec.health_check:
+        if has_targets or spec.has_checks:
             return self._failing_check(key, cluster, blind)
         return self._failing_default_check(key, cluster, blind, is_everyone=blind == witnesses)
 
     def of_delay(self, key: ServiceKey, cluster: ClusterName) -> Diagnosis | None:
         """Return why a loss that only the service's `healthCheck` reveals could last over a minute."""
         spec = self._fleet.services[key].spec
-        if (check := spec.health_check) is None:
-            return None
-        detection_s = check.fall * max(check.interval, check.timeout) + check.timeout
+        detection_s = self._survivors.detection_s(key, cluster)
         depends_on_check = any(target.cluster == cluster for target in spec.targets or ()) or any(
             (cluster, gateway.name) in self._survivors.http_balancers
             for gateway in self._gateways_of(key, cluster)
@@ -145,7 +143,7 @@ class Diagnoser:
         vote, spec = self._survivors.votes_of(witness, key), self._fleet.services[key].spec
         if has_targets:
             return all(_fails(vote, each.key) for each in spec.targets or () if each.cluster == cluster)
-        suffix = "" if spec.health_check else INGRESS_KEY_SUFFIX
+        suffix = "" if spec.has_checks else INGRESS_KEY_SUFFIX
         return all(
             self._survivors.probe_result(witness, cluster, gateway) is False
             or all(_fails(vote, address + suffix) for address in filter(is_address, gateway.addresses))
@@ -157,7 +155,7 @@ class Diagnoser:
         reason = undetected_loss_reason(spec, cluster, QUORUM_SITES, count)
         if reason is None:
             return None
-        if spec.health_check is None:
+        if not spec.has_checks:
             return Diagnosis(Cause.NO_HEALTH_CHECK, reason, _TARGETS_FIX)
         is_checked = all(target.check for target in spec.targets or () if target.cluster == cluster)
         return Diagnosis(Cause.NO_WITNESS if is_checked else Cause.UNCHECKED_TARGET, reason, _TARGETS_FIX)
@@ -173,14 +171,17 @@ class Diagnoser:
         return Diagnosis(Cause.WITNESS_QUORUM, f"{_NO_QUORUM}, and withoutQuorum is hold", fix)
 
     def _failing_check(self, key: ServiceKey, cluster: ClusterName, blind: Collection[str]) -> Diagnosis:
-        check = self._fleet.services[key].spec.health_check
-        if check and any(self._survivors.has_unproven_check(name, key, cluster) for name in blind):
+        unproven = (self._survivors.unproven_check(name, key, cluster) for name in sorted(blind))
+        if check := next(filter(None, unproven), None):
             reason = f"its load balancer can pass the {check.protocol} healthCheck by itself"
             fix = "use an HTTP or HTTPS healthCheck whose expect.status has no 502 to 504"
             if not is_weak(check):
                 reason = "its healthCheck has not proved that the response comes from the cluster"
                 fix = "check a port and path on which the application gives an uncached 2xx response"
             return Diagnosis(Cause.WEAK_HEALTH_CHECK, reason, fix)
+        if self._survivors.has_too_few_own_checks(key, cluster):
+            reason = "the checks that it shares with other sites are enough for minimumChecks"
+            return Diagnosis(Cause.WEAK_HEALTH_CHECK, reason, "raise minimumChecks")
         reason = f"{', '.join(sorted(blind))} cannot check its targets (see `gtm status`)"
         return Diagnosis(Cause.WITNESS_CANNOT_CHECK, reason, _TARGETS_FIX)
 

@@ -5,6 +5,7 @@ A check is predicted to fail only if it must. A dead cluster's HTTP load balance
 and a check of a load balancer that has never responded to a witness has no result.
 """
 
+from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from functools import cached_property
 
@@ -18,6 +19,7 @@ from gtm.model.ids import ClusterName, GatewayName, ServiceKey
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss
 from gtm.model.persistent_map import Map
 from gtm.model.report import ClusterProfile, Exposure, Gateway
+from gtm.model.syntax.target_address import address_in_target_key
 from gtm.model.vote import GatewayReachability, TargetVotes, Vantage
 from gtm.model.world import World
 from gtm.routing.inputs.fleet import FleetInputs
@@ -163,47 +165,97 @@ class Survivors:
         return votes
 
     def _failed_checks(self, key: ServiceKey) -> Iterator[tuple[str, ResultsByTarget]]:
-        """Yield each witness's new results of a service's `healthCheck`."""
-        world, resource = self._before, self._fleet.services[key]
-        checks = [
-            wanted
-            for wanted in service_checks(world, resource)
-            if wanted.cluster in self._lost and wanted.check is not None
-        ]
+        """Yield each witness's new results of a service's health checks."""
+        world, lost_checks = self._before, self._lost_checks(key)
+        tolerated = self._fleet.services[key].spec.tolerated_check_failures
         stored: Mapping[str, TargetVotes] = world.target_votes.get(key, Map())
-        for witness in self.checkers(key) if checks else ():
+        for witness in self.checkers(key) if lost_checks else ():
             vote, heartbeat = stored.get(witness, TargetVotes()), world.heartbeats.get(witness)
             results = {}
-            for wanted in checks:
-                if self._may_outlive_cluster(wanted, vote):
-                    continue
-                if addresses := vote.targets.get(wanted.target_key):
-                    results[wanted.target_key] = dict.fromkeys(addresses, LOST)
-                elif not (heartbeat and heartbeat.check_error) and wanted.target_key not in (
-                    vote.errors or ()
-                ):
-                    results[wanted.target_key] = {wanted.address_or_host_name: LOST}
+            for (_, target), checks in lost_checks.items():
+                runs_all = not (heartbeat and heartbeat.check_error) and target not in (vote.errors or ())
+                failing = [
+                    wanted
+                    for wanted in checks
+                    if (runs_all or vote.results_of(target, wanted.name))
+                    and not self._may_outlive_cluster(wanted, vote)
+                ]
+                if len(failing) > tolerated:
+                    addresses = vote.targets.get(target) or [_voted_address(failing[0])]
+                    results[target] = dict.fromkeys(addresses, LOST)
             yield witness, results
 
-    def has_unproven_check(self, witness: str, key: ServiceKey, cluster: ClusterName) -> bool:
-        """Return whether a dead cluster's load balancer could go on passing a witness's `healthCheck`."""
+    def _lost_checks(self, key: ServiceKey) -> dict[tuple[ClusterName, str], list[WantedCheck]]:
+        """Return the checks that go to a lost cluster, by the cluster and key of their target.
+
+        An address that a check is sent to belongs to the cluster that has it as a target. Otherwise it is
+        lost only with all the clusters that send a check there.
+        """
+        checks = [each for each in service_checks(self._before, self._fleet.services[key]) if each.check]
+        owners, users = defaultdict[str, set[ClusterName]](set), defaultdict[str, set[ClusterName]](set)
+        for each in checks:
+            users[each.address_or_host_name].add(each.cluster)
+            owners[address_in_target_key(each.target_key)].add(each.cluster)
+        lost = defaultdict[tuple[ClusterName, str], list[WantedCheck]](list)
+        for each in checks:
+            address = each.address_or_host_name
+            clusters = (owners[address] or users[address]) if each.is_redirected else {each.cluster}
+            if clusters.issubset(self._lost):
+                lost[each.cluster, each.target_key].append(each)
+        return dict(lost)
+
+    def _lost_checks_of(self, key: ServiceKey, cluster: ClusterName) -> list[list[WantedCheck]]:
+        return [checks for (owner, _), checks in self._lost_checks(key).items() if owner == cluster]
+
+    def has_too_few_own_checks(self, key: ServiceKey, cluster: ClusterName) -> bool:
+        """Return whether a target of a lost cluster keeps passing through addresses at other sites."""
+        spec, lost = self._fleet.services[key].spec, self._lost_checks(key)
+        return spec.health_checks is not None and any(
+            len(lost.get((cluster, target.key), ())) <= spec.tolerated_check_failures
+            for target in spec.targets or ()
+            if target.cluster == cluster and target.check
+        )
+
+    def detection_s(self, key: ServiceKey, cluster: ClusterName) -> float:
+        """Return how long the health checks take to fail every address of a lost cluster."""
+        tolerated, longest_s = self._fleet.services[key].spec.tolerated_check_failures, 0.0
+        for checks in self._lost_checks_of(key, cluster):
+            # The checks that a load balancer passes by itself sort last.
+            times = sorted(
+                (
+                    self._is_http_balancer(each) and is_weak(check),
+                    check.fall * max(check.interval, check.timeout) + check.timeout,
+                )
+                for each in checks
+                if (check := each.check)
+            )
+            longest_s = max(longest_s, times[: tolerated + 1][-1][1])
+        return longest_s
+
+    def unproven_check(self, witness: str, key: ServiceKey, cluster: ClusterName) -> HealthCheck | None:
+        """Return a check of a witness that a dead cluster's load balancer could go on passing."""
         vote = self._before.target_votes.get(key, Map()).get(witness, TargetVotes())
-        checks = service_checks(self._before, self._fleet.services[key])
-        return any(each.cluster == cluster and self._may_outlive_cluster(each, vote) for each in checks)
+        checks = (each for checks in self._lost_checks_of(key, cluster) for each in checks)
+        return next((each.check for each in checks if self._may_outlive_cluster(each, vote)), None)
 
     def _may_outlive_cluster(self, wanted: WantedCheck, vote: TargetVotes) -> bool:
         check = wanted.check
-        if not (check and self._is_http_balancer(wanted.cluster, wanted.target_key)):
+        if not (check and self._is_http_balancer(wanted)):
             return False
-        results = vote.targets.get(wanted.target_key, {}).values()
+        results = vote.results_of(wanted.target_key, wanted.name).values()
         is_proven = bool(results) and all(each.is_proven or not each.healthy for each in results)
         return is_weak(check) or not (is_proven or check.protocol == "GRPC")
 
-    def _is_http_balancer(self, cluster: ClusterName, address: str) -> bool:
+    def _is_http_balancer(self, wanted: WantedCheck) -> bool:
+        cluster, address = wanted.cluster, wanted.address_or_host_name if wanted.name else wanted.target_key
         return any(
             address in gateway.addresses and (cluster, gateway.name) in self.http_balancers
             for gateway in self.gateways(cluster)
         )
+
+
+def _voted_address(wanted: WantedCheck) -> str:
+    return address_in_target_key(wanted.target_key) if wanted.name else wanted.address_or_host_name
 
 
 def is_weak(check: HealthCheck) -> bool:

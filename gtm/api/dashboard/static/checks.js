@@ -17,6 +17,16 @@ function votes(all) {
   return all.length ? [ordered.slice(0, MAX_VOTES).map(vote), all.length > MAX_VOTES && h("details", {}, h("summary", {}, `${all.length - MAX_VOTES} more witnesses`), ordered.slice(MAX_VOTES).map(vote))] : "no result yet";
 }
 
+function namedChecks({ checks, minimum_checks }) {
+  return checks ? [
+    h("div", { class: "quiet small" }, `${minimum_checks} of ${checks.length} checks must pass`),
+    checks.map((check) => {
+      const errors = Object.entries(check.errors).map(([witness, error]) => h("div", { class: "small" }, `${witness}: cannot run it, ${error}`));
+      return h("div", { class: "small" }, h("div", {}, h("strong", {}, `Check ${check.name}${check.checked_at && ` at ${check.checked_at}`}`)), errors.length && !check.votes.length ? [] : votes(check.votes), errors);
+    }),
+  ] : [];
+}
+
 // The strip covers the last hour, or the time since the first result if that is shorter.
 function history(changes) {
   const now = Math.max(Date.now() / 1000, changes.at(-1).at_s + 1);
@@ -32,7 +42,7 @@ function history(changes) {
 export const checkTable = (rows) =>
   table("Checked addresses, failing ones first", ["Address", "Cluster", "State", "Witness votes", "History"], rows.map((row) => [
     [row.address || row.target, h("div", { class: "quiet small" }, row.service ? [h("a", { href: `#/services/${row.service}` }, row.service), row.address && row.target !== row.address ? `, ${row.target}` : ""] : row.target)],
-    row.cluster, tag(TONES[row.state], row.state), row.state === "unchecked" && !row.votes.length ? "none" : votes(row.votes), history(row.history)]));
+    row.cluster, tag(TONES[row.state], row.state), [row.state === "unchecked" && !row.votes.length ? "none" : votes(row.votes), namedChecks(row)], history(row.history)]));
 
 export function view({ status, data, choice, choose }) {
   return [

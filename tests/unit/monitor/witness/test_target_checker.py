@@ -12,7 +12,7 @@ from prometheus_client import CollectorRegistry
 from gtm.model.document import GlobalService
 from gtm.model.ids import ServiceKey
 from gtm.model.report import Gateway, GatewayPorts
-from gtm.model.vote import AddressVote, TargetVotes
+from gtm.model.vote import AddressVote, CheckVotes, TargetVotes
 from gtm.monitor.checks.settings import CheckSettings
 from gtm.monitor.witness.loop import WitnessLoop, _transactions
 from gtm.monitor.witness.registry import WitnessView
@@ -241,3 +241,27 @@ async def test_the_allow_list_applies_to_the_check_address(backend):
     async with witness(store, checks=CheckSettings(allowed_networks=("127.0.0.9/32",))) as registry:
         await until(lambda: registry.get_sample_value("gtm_witness_checks_total", {"result": "local_error"}))
     assert backend.requests == 0
+
+
+async def test_each_named_check_continues_its_own_count_after_a_restart(backend):
+    check = {"port": backend.port, "interval": "1h", "timeout": "30s"}
+    checks = [
+        {"name": "a", "path": "/a", "fall": 2, **check},
+        {"name": "b", "path": "/b", "fall": 9, **check},
+    ]
+    spec = {"targets": [{"cluster": "fra", "address": HERE}], "healthChecks": checks}
+    service = GlobalService.model_validate({"metadata": {"namespace": "shop", "name": "web"}, "spec": spec})
+    store, passing = MemoryStore(), CheckVotes(results={HERE: AddressVote(True)})
+    await store.commit([], puts([service], {}, {}))
+
+    def streaks(checker):
+        return [checker.votes_to_save()[WEB].results_of(HERE, name)[HERE].streak for name in "ab"]
+
+    async with restarted(store, {WEB: TargetVotes(checks={HERE: {"a": passing, "b": passing}})}) as checker:
+        await until(lambda: streaks(checker) == [1, 1])
+        assert checker.votes()[WEB].targets[HERE][HERE] == AddressVote(True)
+        saved = checker.votes_to_save()
+    async with restarted(store, saved) as checker:
+        await until(lambda: streaks(checker)[1] == 2 and backend.requests == 4)
+        await until(lambda: not checker.votes()[WEB].targets[HERE][HERE].healthy)
+        assert checker.votes()[WEB].targets[HERE][HERE].reason == "check a: HTTP 503"
