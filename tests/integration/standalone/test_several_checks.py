@@ -42,14 +42,10 @@ spec:
 
 
 async def checks_of_fra(up, service):
-    """Return each check's result in `gtm explain`: True, False, or the error that keeps it from running."""
-    (fra, _) = (await up.gtm("explain", f"shop/{service}", "-o", "json")).json()["targets"]
-    return {
-        check["name"]: next(
-            iter([vote["healthy"] for vote in check["votes"]] or check["errors"].values()), None
-        )
-        for check in fra["checks"]
-    }
+    """Return each check's result in the JSON of `gtm explain`: `passes`, `fails` or `cannot run it`."""
+    lines = (await up.gtm("explain", f"shop/{service}", "-o", "json")).json()
+    text = " ".join(line["text"] for line in lines if (line["step"], line["subject"]) == ("target", "fra"))
+    return dict(re.findall(r"check (\w+)(?: at \S+)? \[[\w-]+: (passes|fails|cannot run it)", text))
 
 
 async def test_each_check_counts_and_keeps_its_state_across_restarts(tmp_path):
@@ -83,12 +79,11 @@ async def test_each_check_counts_and_keeps_its_state_across_restarts(tmp_path):
         explained = (await up.gtm("explain", "shop/all", environment={"COLUMNS": "900"})).out
         assert "fails (check db: HTTP 503); 2 of 2 checks must pass; check web [" in explained
         assert f"check db at {DATABASE} [" in explained
-        assert await checks_of_fra(up, "any") == {"web": True, "db": False}
+        assert await checks_of_fra(up, "any") == {"web": "passes", "db": "fails"}
 
         web.response = UNAVAILABLE
         await until_answers(any=NYC, blind=NYC, blind_any=FRA)
-        blind = await checks_of_fra(up, "blind-any")
-        assert (blind["web"], "allowed_networks" in blind["db"]) == (False, True)
+        assert await checks_of_fra(up, "blind-any") == {"web": "fails", "db": "cannot run it"}
 
         # A new process that had lost the failure of `slow` would count its first pass at once.
         async def restart():
@@ -107,7 +102,7 @@ async def test_each_check_counts_and_keeps_its_state_across_restarts(tmp_path):
             wanted = len(passes) + 4
             await until(lambda wanted=wanted: len(passes) >= wanted)
             assert await up.answer("slow.shop.test") == [NYC]
-        assert await checks_of_fra(up, "slow") == {"web": True, "db": False}
+        assert await checks_of_fra(up, "slow") == {"web": "passes", "db": "fails"}
 
         database.response = OK
         await until_answers(all=FRA, any=FRA, blind=NYC)
