@@ -36,6 +36,9 @@ class SimulatedSites:
         self.dropped_share = defaultdict(float)
         self.failing_hosts = set()
         """The pairs of host and address that respond with 503."""
+        self.min_request_gap_s = defaultdict(float)
+        """A rate limit without a burst allowance. It responds 503."""
+        self._admitted_at = defaultdict(lambda: -math.inf)
         self.round_trip_s = 0.001
         self.client_handshake_s = 0.0
         """CPU time of the checking process."""
@@ -55,6 +58,12 @@ class SimulatedSites:
             await asyncio.Event().wait()
         self._busy_until[address] = max(self._busy_until[address], now()) + cost_s
         await asyncio.sleep(self._busy_until[address] - now() + self.round_trip_s)
+
+    def status(self, host, address):
+        if now() - self._admitted_at[address] < self.min_request_gap_s[address]:
+            return 503
+        self._admitted_at[address] = now()
+        return 503 if (host, address) in self.failing_hosts else 200
 
     @asynccontextmanager
     async def checked(self, targets):
@@ -102,7 +111,7 @@ class _Connection:
         self._host = request.split(b"\r\n")[1].removeprefix(b"Host: ").decode()
 
     async def receive(self):
-        status = 503 if (self._host, self.address) in self._sites.failing_hosts else 200
+        status = self._sites.status(self._host, self.address)
         return b"HTTP/1.1 %d X\r\nConnection: close\r\nContent-Length: 0\r\n\r\n" % status
 
     def close(self):

@@ -21,7 +21,8 @@ from gtm.model.interception import is_port_intercepted
 from gtm.model.server_certificate import OverdueServerCertificate
 from gtm.monitor.checks.checker import AddressChecker, SharedCheckResources
 from gtm.monitor.checks.local_errors import unexpected_errors_are_local
-from gtm.monitor.checks.scheduler import CheckOutcomeLabel, CheckScheduler
+from gtm.monitor.checks.runner import CheckOutcomeLabel
+from gtm.monitor.checks.scheduler import CheckScheduler
 from gtm.monitor.checks.settings import CheckSettings
 from gtm.monitor.checks.target import AddressHealth, CheckTarget, LocalCheckError
 from gtm_agent.probes._sidecar_tls import SidecarTlsContexts

@@ -118,6 +118,12 @@ class TargetHealth(Generic[Key]):
             return len(state.contrary)
         return len(state.contrary) if Grade.PASSED in state.contrary[:1] else 0
 
+    def is_removed_by_one_failure(self, address: CheckedAddress[Key]) -> bool:
+        state = self.table[address.row]
+        if state.up is None and self._first_failure_counts:
+            return not state.contrary
+        return state.up is not False and address.check.fall == 1
+
     def is_about_to_fail(self, address: CheckedAddress[Key]) -> bool:
         state = self.table[address.row]
         return bool(state.contrary) and state.up is not False

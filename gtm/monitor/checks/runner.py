@@ -7,6 +7,9 @@ A process that is short of CPU starts its checks late, so that they do not pile 
 checks wait in one queue for each address, port, interval and timeout, and the queues take turns. Every
 address therefore keeps getting attempts to connect, however late its single checks are. The queues with a
 check that is about to fail go first, with three quarters of the starts.
+
+First checks start faster than later ones, so they may run into a rate limit. A first bad response therefore
+decides only if the server passes no check at all. Otherwise the next check, at the usual pace, replaces it.
 """
 
 import asyncio
@@ -17,7 +20,7 @@ from collections.abc import Callable, Coroutine, Hashable
 from dataclasses import dataclass, field
 from functools import partial
 from random import SystemRandom
-from typing import Generic, NamedTuple, TypeVar
+from typing import Generic, Literal, NamedTuple, TypeVar
 
 from gtm.model.vote import LateChecks
 from gtm.monitor.checks.checker import AddressChecker, HttpResult, SharedCheckResources, request_identity
@@ -39,6 +42,7 @@ _MAX_FIRST_GAP_S = 0.2
 _TIMER_RESOLUTION_S = 0.001
 
 Subscriber = TypeVar("Subscriber", bound=Hashable)
+CheckOutcomeLabel = Literal["passed", "failed", "local_error"]
 
 
 class CheckRun(NamedTuple):
@@ -52,6 +56,14 @@ class CheckRun(NamedTuple):
     """Stalls of the process extend the timeout, so a check can pass although it took longer."""
     fails_only_min_validity: bool = False
 
+    @property
+    def outcome(self) -> CheckOutcomeLabel:
+        return "local_error" if self.local_error else "failed" if self.failure_reason else "passed"
+
+    @property
+    def may_be_rate_limited(self) -> bool:
+        return bool(self.failure_reason) and not (self.connect_failure or self.fails_only_min_validity)
+
 
 @dataclass(slots=True, eq=False)
 class _Server(Generic[Subscriber]):
@@ -59,6 +71,11 @@ class _Server(Generic[Subscriber]):
 
     handshakes: HandshakeWindow = field(default_factory=HandshakeWindow)
     queues: "dict[tuple[float, float], _Queue[Subscriber]]" = field(default_factory=dict)
+    passed_at: float = -math.inf
+    first_checks: "set[SharedCheck[Subscriber]]" = field(default_factory=set)
+    """The checks that have yet to end for the first time."""
+    withheld: "dict[SharedCheck[Subscriber], CheckRun]" = field(default_factory=dict)
+    """The first bad responses, until `first_checks` is empty."""
 
 
 class SingleRequest(NamedTuple):
@@ -84,6 +101,9 @@ class _Rota(Generic[Subscriber]):
     checks: "list[SharedCheck[Subscriber]]" = field(default_factory=list)
     phase: float | None = None
     first_checks_end_at: float = -math.inf
+    """No later check starts before this."""
+    calm_at: float = -math.inf
+    """When a rate limit has room again after the latest first checks."""
 
     def next_start(self, check: "SharedCheck[Subscriber]", earliest: float) -> float:
         offset_s = ((self.phase or 0.0) + check.position / len(self.checks)) * self.interval_s
@@ -103,10 +123,19 @@ class SharedCheck(Generic[Subscriber]):
     rota: _Rota[Subscriber]
     position: int
     due_at: float = 0.0
+    place_at: float = 0.0
+    """The start that the rota has assigned. `due_at` may be later."""
     ended_at: float = -math.inf
     task: "asyncio.Task[None] | None" = None
     subscribers: dict[Subscriber, None] = field(default_factory=dict)
     last_run: CheckRun | None = None
+    decides_at_once: bool = False
+    """Whether one failure would remove a subscriber."""
+    awaits_confirmation: bool = False
+
+    def has_passing_neighbor(self) -> bool:
+        """Return whether the server has passed a check lately, as a server with a rate limit does."""
+        return self.queue.server.passed_at > self.ended_at - self.rota.interval_s
 
 
 class CheckRunner(Generic[Subscriber]):
@@ -121,6 +150,7 @@ class CheckRunner(Generic[Subscriber]):
         resources: SharedCheckResources,
         group: asyncio.TaskGroup,
         on_run: Callable[[SharedCheck[Subscriber], CheckRun], bool],
+        on_outcome: Callable[[CheckOutcomeLabel], None],
         on_late: Callable[[], None],
         poll: Callable[[], list[SingleRequest]],
         first_check_within_s: float,
@@ -131,6 +161,7 @@ class CheckRunner(Generic[Subscriber]):
         self._resources = resources
         self._group = group
         self._on_run = on_run
+        self._on_outcome = on_outcome
         self._on_late = on_late
         self._loop = asyncio.get_running_loop()
         self._checks: dict[Hashable, SharedCheck[Subscriber]] = {}
@@ -178,6 +209,7 @@ class CheckRunner(Generic[Subscriber]):
             rota = self._rotas.setdefault((address, interval_s), _Rota(interval_s))
             check = SharedCheck(identity, target, address, checker, queue, rota, len(rota.checks))
             rota.checks.append(check)
+            server.first_checks.add(check)
             self._checks[identity], self._new_checks[check] = check, None
             self._wake.set()
         check.subscribers[subscriber] = None
@@ -191,6 +223,7 @@ class CheckRunner(Generic[Subscriber]):
         self._new_checks.pop(check, None)
         self._batches.get(_batch_time(check), {}).pop(check, None)
         check.queue.about_to_fail.discard(check)
+        check.queue.server.first_checks.discard(check)
         if (last := check.rota.checks.pop()) is not check:
             check.rota.checks[check.position], last.position = last, check.position
         elif not check.rota.checks:
@@ -225,8 +258,11 @@ class CheckRunner(Generic[Subscriber]):
             first_at = now + min(longest_s, needed_s) / len(checks) * number / len(by_rota)
             if len(checks) == len(rota.checks):
                 rota.first_checks_end_at = first_at + gap_s * len(checks)
+                rota.calm_at = rota.first_checks_end_at - gap_s + rota.interval_s / len(checks)
+            else:  # The other checks need one interval to reach their new places.
+                rota.calm_at = first_at + rota.interval_s + rota.interval_s / len(rota.checks)
             for index, check in enumerate(sorted(checks, key=partial(rota.next_start, earliest=now))):
-                check.due_at = first_at + index * gap_s
+                check.due_at = check.place_at = first_at + index * gap_s
                 self._schedule(check)
 
     def _schedule(self, check: SharedCheck[Subscriber]) -> None:
@@ -320,22 +356,56 @@ class CheckRunner(Generic[Subscriber]):
         check.queue.server.handshakes.leave(checker)
         if self._held_back:
             self._wake.set()
-        check.task, check.ended_at, check.last_run = None, self._loop.time(), run
+        check.task, check.ended_at = None, self._loop.time()
         if not check.subscribers:
             return
-        is_about_to_fail = self._on_run(check, run)
+        self._on_outcome(run.outcome)
+        is_about_to_fail = self._report(check, run)
         if not check.subscribers:
             return
-        # The intervals that were missed entirely are skipped.
-        earliest = max(started_at + settings.interval / 10, check.ended_at - settings.interval)
-        check.due_at = check.rota.next_start(check, earliest)
         if is_about_to_fail:
-            # A late check must not catch up, or a short outage would reach `fall`.
-            check.due_at = max(check.due_at, started_at + settings.interval)
             check.queue.about_to_fail.add(check)
         else:
             check.queue.about_to_fail.discard(check)
+        _set_next_start(check, run, started_at, is_about_to_fail=is_about_to_fail)
         self._schedule(check)
+
+    def _report(self, check: SharedCheck[Subscriber], run: CheckRun) -> bool:
+        """Pass the run on, unless it needs confirmation. Return whether the check is about to fail."""
+        server = check.queue.server
+        if run.outcome == "passed":
+            server.passed_at = check.ended_at
+        is_withheld = check in server.first_checks and check.decides_at_once and run.may_be_rate_limited
+        server.first_checks.discard(check)
+        server.withheld.pop(check, None)
+        if is_withheld:
+            server.withheld[check], check.awaits_confirmation = run, True
+        is_about_to_fail = not is_withheld and self._pass_on(check, run)
+        while server.withheld and not server.first_checks:
+            other, first_run = server.withheld.popitem()
+            if other.subscribers and not other.has_passing_neighbor():
+                is_about_to_fail |= self._pass_on(other, first_run) and other is check
+        return is_about_to_fail
+
+    def _pass_on(self, check: SharedCheck[Subscriber], run: CheckRun) -> bool:
+        check.last_run, check.awaits_confirmation = run, False
+        return self._on_run(check, run)
+
+
+def _set_next_start(
+    check: SharedCheck[Subscriber], run: CheckRun, started_at: float, *, is_about_to_fail: bool
+) -> None:
+    interval_s = check.rota.interval_s
+    earliest = max(started_at + interval_s / 10, check.ended_at - interval_s)  # skips the missed intervals
+    if check.awaits_confirmation:
+        earliest = max(earliest, check.rota.calm_at)
+    if is_about_to_fail and run.may_be_rate_limited and check.has_passing_neighbor():
+        # A check that is not in its place yet would meet the same neighbor in every interval.
+        earliest = max(earliest, check.place_at + interval_s - interval_s / _BATCHES_PER_INTERVAL)
+    check.due_at = check.place_at = check.rota.next_start(check, earliest)
+    if is_about_to_fail:
+        # A late check must not catch up, or a short outage would reach `fall`.
+        check.due_at = max(check.due_at, started_at + interval_s)
 
 
 def _batch_time(check: SharedCheck[Subscriber]) -> float:

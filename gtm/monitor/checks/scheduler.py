@@ -6,7 +6,7 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from types import TracebackType
-from typing import Generic, Literal, Self
+from typing import Generic, Self
 
 import structlog
 
@@ -15,7 +15,7 @@ from gtm.model.vote import LateChecks
 from gtm.monitor.checks.address_state import CheckedAddress, Grade, Key, TargetHealth
 from gtm.monitor.checks.checker import USER_AGENT, SharedCheckResources, timeout_reason
 from gtm.monitor.checks.resolver import BlockingHostLookup, HostResolution, Resolver
-from gtm.monitor.checks.runner import CheckRun, CheckRunner, SharedCheck, SingleRequest
+from gtm.monitor.checks.runner import CheckOutcomeLabel, CheckRun, CheckRunner, SharedCheck, SingleRequest
 from gtm.monitor.checks.settings import CheckSettings
 from gtm.monitor.checks.shared_failure import ConnectFailure, ConnectHistory
 from gtm.monitor.checks.target import UNRESOLVED, AddressHealth, CheckTarget
@@ -25,8 +25,8 @@ _log = structlog.get_logger()
 _LOG_EVERY_S = 60.0
 _DOUBT_S = 600.0
 """A doubtful pass counts for this long, so that a page that is cached only sometimes proves nothing."""
-
-CheckOutcomeLabel = Literal["passed", "failed", "local_error"]
+_MAX_CONFIRMATION_WAIT_S = 12.0
+"""A starting node answers nothing while it waits, so a long interval must not keep it waiting."""
 
 
 @dataclass(slots=True)
@@ -89,7 +89,13 @@ class CheckScheduler(Generic[Key]):
     async def __aenter__(self) -> Self:
         await self._task_group.__aenter__()
         self._runner = CheckRunner(
-            self._checker, self._task_group, self._on_run, self._on_late, self.poll, self._first_within_s
+            self._checker,
+            self._task_group,
+            self._on_run,
+            self._on_outcome,
+            self._on_late,
+            self.poll,
+            self._first_within_s,
         )
         for key in self._targets:
             self._start(key)
@@ -184,13 +190,21 @@ class CheckScheduler(Generic[Key]):
         return {address: self._health.streak(checked) for address, checked in addresses.items()}
 
     def first_check_timeouts(self) -> Iterable[float]:
-        """Return the timeout of each check that has neither a result nor an error."""
-        return (
-            target.spec.check.timeout
-            for target in self._targets.values()
-            for health in target.results.values()
-            if not health.local_error and (health.healthy is None or (health.healthy and health.provisional))
-        )
+        """Yield how long a start should wait for each check that has neither a result nor an error."""
+        for target in self._targets.values():
+            check = target.spec.check
+            for address, health in target.results.items():
+                if (
+                    health.local_error
+                    or health.healthy is False
+                    or (health.healthy and not health.provisional)
+                ):
+                    continue
+                shared = self._shared_checks.get(target.addresses[address]) if target.addresses else None
+                if shared and shared.awaits_confirmation:
+                    yield check.timeout + min(2 * check.interval + check.timeout, _MAX_CONFIRMATION_WAIT_S)
+                else:
+                    yield check.timeout
 
     def _set_addresses(self, key: Key, health_by_address: Mapping[str, AddressHealth]) -> None:
         """Switch to these addresses. Those that are new start from the given health."""
@@ -231,6 +245,7 @@ class CheckScheduler(Generic[Key]):
             history = self._connect_histories.setdefault((address, spec.port), ConnectHistory())
             checked.connect_streak = streak = history.join(checked, spec.check.interval, spec.check.timeout)
             check = self._runner.subscribe(checked, spec, address, history.record_connection)
+            check.decides_at_once |= self._health.is_removed_by_one_failure(checked)
             self._shared_checks[checked] = check
             if check.last_run or streak.count:
                 self._task_group.create_task(self._catch_up(checked, history, check.last_run))
@@ -306,7 +321,6 @@ class CheckScheduler(Generic[Key]):
         now = asyncio.get_running_loop().time()
         if run.local_error:
             self._log_local_error(run.local_error, check.address)
-        self._on_outcome("local_error" if run.local_error else "failed" if run.failure_reason else "passed")
         for checked in list(check.subscribers):
             if checked in self._shared_checks:  # `on_change` may remove targets
                 self._apply_run(checked, run, now)

@@ -12,8 +12,8 @@ from gtm.health.ingress_schedule import HOSTS_PER_TURN, IngressRequest
 from gtm.model.document.health_check import HealthCheck, HealthCheckTls
 from gtm.model.ids import ServiceKey
 from gtm.monitor.checks.checker import HttpRequester, HttpResult
-from gtm.monitor.checks.runner import SingleRequest
-from gtm.monitor.checks.scheduler import CheckOutcomeLabel, CheckScheduler
+from gtm.monitor.checks.runner import CheckOutcomeLabel, SingleRequest
+from gtm.monitor.checks.scheduler import CheckScheduler
 from gtm.monitor.checks.target import CheckTarget, LocalCheckError
 from gtm.monitor.witness.ingress_monitor import IngressMonitor
 

@@ -179,6 +179,42 @@ async def test_the_first_checks_of_an_address_are_spread_over_one_timeout(sites)
     assert min(later - earlier for earlier, later in pairwise(sites.attempts[FRA])) > 0.1
 
 
+@pytest.mark.parametrize("fall", [1, 3])
+@pytest.mark.parametrize(("count", "interval_s"), [(3, 5), (30, 5), (300, 60)])
+@in_virtual_time
+async def test_a_first_start_near_a_sites_rate_limit_moves_no_name(sites, count, interval_s, fall):
+    sites.min_request_gap_s[FRA] = 0.45 * interval_s / count
+    async with sites.checked(names(count, interval=f"{interval_s}s", fall=fall)):
+        await pass_virtual_time(4 * interval_s)
+    assert sites.outcomes["failed"]
+    assert not sites.ever_failed
+
+
+@in_virtual_time
+async def test_names_that_are_added_near_a_sites_rate_limit_stay(sites):
+    sites.min_request_gap_s[FRA] = 0.1
+    async with sites.checked(names(3)) as scheduler:
+        await pass_virtual_time(20)
+        scheduler.update(names(30))
+        await pass_virtual_time(30)
+    assert sites.outcomes["failed"]
+    assert not sites.ever_failed
+
+
+@pytest.mark.parametrize(
+    ("count", "failing", "within_s"), [(1, 1, 0.1), (30, 30, 2.1), (30, 2, 7.3), (1300, 1300, 2.8)]
+)
+@in_virtual_time
+async def test_a_start_waits_until_the_names_that_respond_503_have_left(sites, count, failing, within_s):
+    sites.failing_hosts |= {(f"app{number}.test", FRA) for number in range(failing)}
+    async with sites.checked(names(count, [FRA])) as scheduler:
+        started_at = now()
+        while now() - started_at < max(scheduler.first_check_timeouts(), default=0):
+            await pass_virtual_time(0.05)
+        assert sites.failed_at.keys() == names(failing, [FRA]).keys()
+        assert now() - started_at < within_s
+
+
 @in_virtual_time
 async def test_late_checks_of_a_failing_site_go_first_but_leave_a_quarter_to_the_others(sites):
     targets, sites.client_handshake_s = names(400, **HTTPS), 0.015  # a round takes 18 s
