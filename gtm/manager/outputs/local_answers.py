@@ -42,6 +42,8 @@ from gtm.runtime.waiting import until_tick_s, wait_for_event
 _log = structlog.get_logger()
 
 _POLL_S = 0.25
+_PAUSE_PER_REFRESH_TIME = 19
+"""A refresh reads every vote, so a stream of new results would otherwise leave no time for the checks."""
 
 
 class LocalCheckResults(msgspec.Struct, frozen=True, kw_only=True):
@@ -298,12 +300,16 @@ class LocalCheckTracker:
             group.create_task(self._probe_gateways())
             group.create_task(self._save_results())
             group.create_task(self.overlay_sources.run())
+            poll_s: float | None = _POLL_S
             while True:
-                await wait_for_event(self._wake, _POLL_S if self._may_narrow() else None)
+                await wait_for_event(self._wake, poll_s)
                 self._wake.clear()
+                started_s = time.thread_time()
                 if self._world is not None and self._refresh(self._world):
                     self._has_new_results.set()
                     on_change()
+                poll_s = _POLL_S if self._may_narrow() else None
+                await asyncio.sleep(min(_PAUSE_PER_REFRESH_TIME * (time.thread_time() - started_s), _POLL_S))
 
     def _may_narrow(self) -> bool:
         """Return False if no loss of quorum can change the answers before the next check result does."""

@@ -18,6 +18,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.health.overlay import NO_OVERLAY, Overlay, world_to_check
 from gtm.health.quorum import clusters_probed_by
+from gtm.model.changes import changed_keys
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable
 from gtm.model.expiry import CertificateDates
 from gtm.model.ids import ServiceKey, Side
@@ -106,10 +107,11 @@ class WitnessLoop:
         self.heartbeat_lease.server_certificate_sources.append(self.checker.overdue_certificates)
         self.heartbeat_lease.late_checks = self.checker.late_checks
         self.checker.change_callbacks.append(self._wake.set)
-        self._encoded_votes: dict[ServiceKey, tuple[TargetVotes, str, bytes]] = {}
+        self._last_votes: dict[ServiceKey, TargetVotes] = {}
+        self._encoded_votes: dict[str, bytes] = {}
         self._inherited_vote_keys: frozenset[str] | None = None
         self._inherited_until = 0.0
-        self._oversized_services: list[ServiceKey] = []
+        self._oversized_services: set[ServiceKey] = set()
         self.write_failing = False
         """Whether the last attempt to write failed, as it does when etcd is unreachable or full."""
         # Round numbers must never decrease, even after a restart that finds no earlier state in etcd.
@@ -135,7 +137,7 @@ class WitnessLoop:
     def check_error(self) -> str:
         """Why this witness cannot vote on some targets, or empty."""
         if self._oversized_services:
-            return f"{self._oversized_services[0]}: its targets have too many addresses for one vote"
+            return f"{min(self._oversized_services)}: its targets have too many addresses for one vote"
         return self.checker.error or self._probe_error
 
     def vantages(self) -> Mapping[str, Vantage]:
@@ -338,20 +340,17 @@ class WitnessLoop:
 
     def _target_votes(self) -> dict[str, bytes]:
         """Return the encoded votes on targets by key. Only changed votes are encoded again."""
-        self._encoded_votes = {
-            service: cached
-            if (cached := self._encoded_votes.get(service)) and cached[0] is vote
-            else (vote, keys.target_votes(self._name, service), encode(vote))
-            for service, vote in self.checker.votes().items()
-            if vote.targets or vote.errors or vote.hosts
-        }
-        sizes = {service: len(value) for service, (_, _, value) in self._encoded_votes.items()}
-        self._oversized_services = sorted(
-            service for service, size in sizes.items() if size > _MAX_WRITE_BYTES
-        )
-        return {
-            key: value for _, key, value in self._encoded_votes.values() if len(value) <= _MAX_WRITE_BYTES
-        }
+        before, self._last_votes = self._last_votes, dict(self.checker.votes())
+        for service in changed_keys(self._last_votes, before):
+            key, vote = keys.target_votes(self._name, service), self._last_votes.get(service)
+            self._encoded_votes.pop(key, None)
+            self._oversized_services.discard(service)
+            if vote and (vote.targets or vote.errors or vote.hosts):
+                if len(value := encode(vote)) <= _MAX_WRITE_BYTES:
+                    self._encoded_votes[key] = value
+                else:
+                    self._oversized_services.add(service)
+        return dict(self._encoded_votes)
 
     async def _write_votes(self) -> None:
         loop = asyncio.get_running_loop()

@@ -4,28 +4,66 @@
 A planner sees a new service before witnesses have voted on it, and an unchecked address counts as healthy.
 """
 
-from collections.abc import Container, Mapping
+from collections import Counter
+from collections.abc import Container, Iterable, Mapping
+from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
 from gtm.health.target_quorum import QUORUM_SITES, ClusterDestinations, FleetTargetVoters
+from gtm.model.changes import changed_keys
 from gtm.model.ids import ServiceKey
 from gtm.model.world import World
 
 
+@dataclass(frozen=True, slots=True)
+class DestinationCounts:
+    """For how many services each destination has failed, and for how many others it passes."""
+
+    failed: Counter[str] = field(default_factory=Counter)
+    passing: Counter[str] = field(default_factory=Counter)
+    dead: frozenset[str] = frozenset()
+
+    def updated(self, before: World, after: World) -> "DestinationCounts":
+        """Return the counts of `after`, given that these are the counts of `before`."""
+        services = changed_keys(after.service_ledgers, before.service_ledgers)
+        services |= changed_keys(after.target_votes, before.target_votes)
+        if not services:
+            return self
+        failed, passing = self.failed.copy(), self.passing.copy()
+        for key in services:
+            for world, step in ((before, -1), (after, 1)):
+                own_failed, own_passing = _failed_and_passing(world, key)
+                _add(failed, own_failed, step)
+                _add(passing, own_passing, step)
+        dead = frozenset(failed.keys() - passing.keys() if after.target_votes else ())
+        return DestinationCounts(failed, passing, dead)
+
+
 def dead_addresses(world: World) -> frozenset[str]:
     """Return the destinations that have failed for some service, and pass for no other."""
-    ledgers = world.service_ledgers if world.target_votes else {}
-    failed_by_service = {key: ledger.failed for key, ledger in ledgers.items() if ledger.failed}
-    dead = {address for failed in failed_by_service.values() for address in failed}
-    for key, votes in world.target_votes.items() if dead else ():
-        dead.difference_update(
-            target
-            for vote in votes.values()
-            for target, results in vote.targets.items()
-            if target not in failed_by_service.get(key, ()) and any(each.healthy for each in results.values())
-        )
-    return frozenset(dead)
+    if not any(ledger.failed for ledger in world.service_ledgers.values()):
+        return frozenset()
+    return DestinationCounts().updated(World(), world).dead
+
+
+def _failed_and_passing(world: World, key: ServiceKey) -> tuple[set[str], set[str]]:
+    ledger, votes = world.service_ledgers.get(key), world.target_votes.get(key)
+    failed = set(ledger.failed or () if ledger else ())
+    passing = {
+        target
+        for vote in (votes.values() if votes else ())
+        for target, results in vote.targets.items()
+        if any(each.healthy for each in results.values())
+    }
+    return failed, passing - failed
+
+
+def _add(counts: Counter[str], destinations: Iterable[str], step: int) -> None:
+    for destination in destinations:
+        counts[destination] += step
+        if not counts[destination]:
+            del counts[destination]
 
 
 def awaits_votes(world: World, key: ServiceKey, voters: FleetTargetVoters) -> bool:

@@ -17,7 +17,7 @@ from gtm.policy.costs.callers import clusters_without_callers
 from gtm.policy.costs.cost_matrix import CostMatrix, build_cost_matrix
 from gtm.policy.costs.distance import RegionPairLookup, TrafficSource, traffic_sources
 from gtm.routing.inputs.cluster_limits import ClusterCeilings, ceilings_of
-from gtm.routing.inputs.dead_addresses import dead_addresses
+from gtm.routing.inputs.dead_addresses import DestinationCounts
 from gtm.routing.inputs.demand import DemandByCluster, demand_of
 from gtm.routing.inputs.service import (
     ServiceInputs,
@@ -44,8 +44,12 @@ class FleetInputs:
     demand: DemandByCluster = field(default_factory=dict)
     ceilings: ClusterCeilings = field(default_factory=dict)
     health_check_voters: FleetTargetVoters = field(default_factory=FleetTargetVoters)
-    dead_addresses: frozenset[str] = frozenset()
+    destination_counts: DestinationCounts = field(default_factory=DestinationCounts)
     client_map: ClientMapSpec | None = None
+
+    @property
+    def dead_addresses(self) -> frozenset[str]:
+        return self.destination_counts.dead
 
     def service_inputs(self, key: ServiceKey) -> ServiceInputs:
         return service_inputs_of(
@@ -79,11 +83,9 @@ def fleet_inputs_of(world: World, previous: FleetInputs | None = None) -> FleetI
         if previous is not None and cluster_views is previous.cluster_views
         else _failed_links(cluster_views),
         health_check_voters=_voters(world, previous),
-        dead_addresses=previous.dead_addresses
+        destination_counts=previous.destination_counts.updated(previous.world, world)
         if previous is not None
-        and world.service_ledgers is previous.world.service_ledgers
-        and world.target_votes is previous.world.target_votes
-        else dead_addresses(world),
+        else DestinationCounts().updated(World(), world),
         client_map=client_map.spec if client_map is not None else None,
         demand=demand,
         ceilings=previous.ceilings

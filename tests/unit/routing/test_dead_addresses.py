@@ -3,7 +3,9 @@
 
 from gtm.model.ids import ServiceKey
 from gtm.routing.compute import compute_plan, replan
-from tests.support.targets import FRA1, FRA2, NYC, TARGETS, answers, fleet, results, service, voted
+from gtm.routing.inputs.fleet import fleet_inputs_of
+from tests.support.operations import lines_run
+from tests.support.targets import FRA1, FRA2, NYC, TARGETS, WEB, answers, fleet, results, service, voted
 
 NEW, API = ServiceKey("shop", "new"), ServiceKey("shop", "api")
 WITHOUT_FRA = results(FRA1, FRA2)
@@ -35,7 +37,20 @@ def test_other_services_never_take_its_last_address():
 def test_a_cached_plan_follows_the_other_services():
     world = fleet(service(), service(name="new"))
     result = replan(None, world)
-    for votes in (WITHOUT_FRA, results(NYC)):
+    for votes in (WITHOUT_FRA, results(NYC), results(), WITHOUT_FRA):
         world = voted(world, votes)
         result = replan(result.plan_cache, world)
         assert result.plan.services == compute_plan(world)[0].services
+
+
+def test_one_more_failure_costs_the_same_in_a_fleet_of_any_size():
+    def cost(count):
+        before = fleet(service(), *(service(name=f"app{number}") for number in range(count)))
+        for number in range(count):
+            before = voted(before, WITHOUT_FRA, key=ServiceKey("shop", f"app{number}"))
+        before = voted(before, results())
+        previous, after = fleet_inputs_of(before), voted(before, WITHOUT_FRA)
+        after = before.evolve(target_votes=before.target_votes.set(WEB, after.target_votes[WEB]))
+        return lines_run(lambda: previous.destination_counts.updated(before, after))
+
+    assert cost(5) == cost(1)
