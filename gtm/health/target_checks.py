@@ -35,15 +35,6 @@ class WantedCheck:
     """Whether one of `healthChecks` goes to another address than the target's."""
 
 
-def wanted_checks(world: World, witness: str) -> dict[ServiceKey, tuple[WantedCheck, ...]]:
-    """Return what a witness must check, by service."""
-    return {
-        key: tuple(wanted.values())
-        for key, global_service in assigned_services(world, witness).items()
-        if (wanted := {(each.target_key, each.name): each for each in service_checks(world, global_service)})
-    }
-
-
 def assigned_services(world: World, witness: str) -> Mapping[ServiceKey, GlobalService]:
     """Return the services whose checks, if they have any, a witness must run.
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds fleet states with targets, witnesses and votes."""
 
+from gtm.health.target_checks import service_checks
 from gtm.model.document import Cluster, GlobalService, Witness
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import Source, SourceKind
@@ -58,6 +59,12 @@ def voted(world, votes, sites="abc", key=WEB):
     return settle_ledgers(
         restore_world(world, {keys.target_votes(f"w-{site}", key): votes for site in sites})
     )
+
+
+def checks_of(world, key=WEB):
+    """Return what a witness checks for a service."""
+    checks = service_checks(world, world.global_services()[key])
+    return tuple({(check.target_key, check.name): check for check in checks}.values())
 
 
 def silenced(world, sites):

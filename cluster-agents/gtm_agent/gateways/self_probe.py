@@ -39,7 +39,6 @@ class SelfProbe:
         identity_with_gateway_bundle: IdentityFiles,
         on_change: Callable[[], None],
         registry: CollectorRegistry,
-        own_gateways: Collection[str] = (),
         gateways_with_sds_secret: Collection[str] = (),
     ) -> None:
         self._cluster = cluster
@@ -51,7 +50,6 @@ class SelfProbe:
             control_identity,
             TIMEOUT_S,
             gap_between_probes_s=0,
-            own_gateways=own_gateways,
             gateways_to_inspect=gateways_with_sds_secret,
         )
         self.certificates = self._prober.certificates

@@ -11,14 +11,14 @@ from typing import Generic, Self
 import structlog
 
 from gtm.model.syntax.ip_prefix import is_address
-from gtm.model.vote import LateChecks
+from gtm.model.vote import UNRESOLVED, LateChecks
 from gtm.monitor.checks.address_state import CheckedAddress, Grade, Key, TargetHealth
 from gtm.monitor.checks.checker import USER_AGENT, SharedCheckResources, timeout_reason
 from gtm.monitor.checks.resolver import BlockingHostLookup, HostResolution, Resolver
 from gtm.monitor.checks.runner import CheckOutcomeLabel, CheckRun, CheckRunner, SharedCheck, SingleRequest
 from gtm.monitor.checks.settings import CheckSettings
 from gtm.monitor.checks.shared_failure import ConnectFailure, ConnectHistory
-from gtm.monitor.checks.target import UNRESOLVED, AddressHealth, CheckTarget
+from gtm.monitor.checks.target import AddressHealth, CheckTarget
 
 _log = structlog.get_logger()
 

@@ -10,9 +10,6 @@ from gtm.model.check_failure import CheckFailure, FailureKind
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.errors import GtmError
 
-UNRESOLVED = ""
-"""Replaces the address in the only result of a host name that has no addresses."""
-
 
 @dataclass(frozen=True, slots=True)
 class CheckTarget:

@@ -36,7 +36,7 @@ class Prober:
     """Probes targets with this process's SVID.
 
     A target that cannot be probed for a local reason, such as a missing trust bundle or a lack of file
-    descriptors, has no result, so that it does not count as a failure. `own_gateways` has no effect.
+    descriptors, has no result, so that it does not count as a failure.
     The overdue public certificates of `gateways_to_inspect` are recorded in `certificates`.
     """
 
@@ -46,10 +46,8 @@ class Prober:
         timeout_s: float,
         *,
         gap_between_probes_s: float = PROBE_STAGGER_S,
-        own_gateways: Collection[str] = (),
         gateways_to_inspect: Collection[str] = (),
     ) -> None:
-        del own_gateways
         self._stagger_s = gap_between_probes_s
         self._gateways_to_inspect = gateways_to_inspect
         self.certificates = SeenCertificates()

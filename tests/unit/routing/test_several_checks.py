@@ -11,7 +11,6 @@ from gtm.control.writes.check_secrets import check_secret_owners
 from gtm.drill.clients.secret_rules import manager_rejection
 from gtm.drill.scenarios.health_probe import health_probe
 from gtm.health.combined_checks import combined_votes
-from gtm.health.target_checks import wanted_checks
 from gtm.health.target_quorum import with_provisional_passes
 from gtm.model.check_failure import FailureKind
 from gtm.model.document.drill_plan import HttpProvider
@@ -19,7 +18,7 @@ from gtm.model.vote import AddressVote, CheckVotes, TargetVotes
 from gtm.routing.compute import compute_plan
 from gtm.routing.inputs.fleet import fleet_inputs_of
 from gtm.routing.simulation.site_loss import assess_loss
-from tests.support.targets import FRA1, FRA2, NYC, WEB, fleet, service
+from tests.support.targets import FRA1, FRA2, NYC, checks_of, fleet, service
 
 DATABASE = "10.0.0.5"
 CHECKS = [{"name": "web", "path": "/healthz"}, {"name": "db", "protocol": "TCP", "port": 5432}]
@@ -66,7 +65,7 @@ def test_a_mistake_is_rejected(fields, error):
 
 def test_a_target_sends_one_check_to_another_address():
     resource = several({"checks": {"db": {"address": DATABASE, "port": 6432}}})
-    checks = wanted_checks(fleet(resource), "w-a")[WEB]
+    checks = checks_of(fleet(resource))
     assert [(each.name, each.address_or_host_name, each.port) for each in checks] == [
         ("web", FRA1, 80),
         ("db", DATABASE, 6432),

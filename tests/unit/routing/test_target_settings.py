@@ -17,7 +17,6 @@ from gtm.dns.compiler.address_weights import integer_weights
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.table import compile_table
 from gtm.dns.zone import parse_zone
-from gtm.health.target_checks import wanted_checks
 from gtm.model.document.target import ServiceTargetPart
 from gtm.model.override import Action, Override
 from gtm.model.plan import SourceKind
@@ -38,6 +37,7 @@ from tests.support.targets import (
     WEB,
     answers,
     answers_of,
+    checks_of,
     fleet,
     later,
     results,
@@ -173,7 +173,7 @@ def test_a_host_header_is_rejected_for_an_icmp_check():
 
 def test_one_address_has_a_check_and_a_health_for_each_host():
     world = world_of(target(FRA1) | {"host": "blue.test"}, target(FRA1, None, "nyc"))
-    blue, default = wanted_checks(world, "w-a")[WEB]
+    blue, default = checks_of(world)
     assert (blue.check.host, default.check.host) == ("blue.test", "web.shop.test")
     votes = {blue.target_key: {FRA1: AddressVote(False)}, default.target_key: {FRA1: AddressVote(True)}}
     assert answers(voted(world, TargetVotes(targets=votes))) == {"nyc": (100, FRA1)}
@@ -266,7 +266,7 @@ def test_a_drained_ipv4_address_is_the_last_resort_of_its_family(all_down):
 @pytest.mark.parametrize("healthy", [True, False])
 def test_dns_returns_the_target_while_its_check_address_is_healthy(healthy):
     world = world_of(target(FRA1) | {"checkAddress": FRA3}, target(FRA2))
-    check, _ = wanted_checks(world, "w-a")[WEB]
+    check, _ = checks_of(world)
     assert check.address_or_host_name == FRA3
     for is_healthy in (not healthy, healthy):
         votes = {check.target_key: {FRA3: AddressVote(is_healthy)}, FRA2: {FRA2: AddressVote(True)}}

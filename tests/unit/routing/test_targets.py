@@ -3,7 +3,6 @@
 
 import pytest
 
-from gtm.health.target_checks import wanted_checks
 from gtm.model.document import ClientMap
 from gtm.model.ids import ServiceKey
 from gtm.model.override import Action, Override
@@ -29,6 +28,7 @@ from tests.support.targets import (
     WEB,
     answers,
     answers_of,
+    checks_of,
     cluster,
     fleet,
     later,
@@ -286,7 +286,7 @@ def test_targets_replace_a_clusters_gateways_and_outlive_its_agent():
 def test_the_health_check_applies_to_external_gateways():
     world = fleet(service(targets=None, ports=PORTS))
     world = with_agent(with_agent(world, "fra", FRA1, FRA2, connect_only=True), "nyc", NYC)
-    checks = wanted_checks(world, "w-a")[WEB]
+    checks = checks_of(world)
     assert [(each.address_or_host_name, each.port, each.check.host) for each in checks] == [
         (FRA1, 443, "web.shop.test"),
         (FRA2, 443, "web.shop.test"),
@@ -301,7 +301,7 @@ def test_a_witness_gets_each_targets_key_port_and_host_to_check():
         {"cluster": "fra", "address": "lb.example", "check": False},
         *TARGETS[2:],
     ]
-    checks = wanted_checks(fleet(service(targets=targets, hosts=["*.shop.test"])), "w-a")[WEB]
+    checks = checks_of(fleet(service(targets=targets, hosts=["*.shop.test"])))
     assert [(each.target_key, each.port, each.check and each.check.host) for each in checks] == [
         ("[2001:db8::1]:8443", 8443, "www.shop.test"),
         ("lb.example", None, None),

@@ -8,10 +8,11 @@ from collections import Counter
 from itertools import pairwise
 
 from gtm.model.document.health_check import HealthCheck
+from gtm.model.vote import UNRESOLVED
 from gtm.monitor.checks.resolver import MAX_ADDRESSES, HostResolution, Resolver, system_lookup
 from gtm.monitor.checks.scheduler import CheckScheduler
 from gtm.monitor.checks.settings import CheckSettings
-from gtm.monitor.checks.target import UNRESOLVED, AddressHealth, CheckTarget
+from gtm.monitor.checks.target import AddressHealth, CheckTarget
 from tests.support.checked_servers import OK, Site, hang
 from tests.support.waiting import until
 
