@@ -28,7 +28,7 @@ def unresolved_parent_incidents(world: World) -> Iterator[Incident]:
             services=tuple(sorted(by_cluster[cluster])),
             clusters=(cluster,),
             effect=f"Requests for {hosts} fail there if the previous Gateway no longer serves them.",
-            reaction="DNS keeps the previous Gateway's addresses, until the agent restarts.",
+            reaction="DNS keeps the previous Gateway's addresses, which the agent has saved.",
             next_step="Check that the parent exists, that its Gateway allows and accepts it, "
             "and that the agent may list ListenerSets.",
         )

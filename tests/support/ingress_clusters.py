@@ -42,11 +42,15 @@ def _changes(kind, name, labels=None, annotations=None, **fields):
 class IngressCluster:
     """One cluster's objects. A name without a namespace is in `shop`."""
 
-    def __init__(self, address: str = "192.0.2.1", state_file: Path | None = None) -> None:
+    def __init__(
+        self, address: str = "192.0.2.1", state_file: Path | None = None, parent_history=None
+    ) -> None:
         self.address = address
         self.now_s = 0.0
         self.starting_pods = StartingPods(state_file, monotonic_s=lambda: self.now_s)
-        self.inventory = KubernetesInventory(publish_load_balancers=True, starting_pods=self.starting_pods)
+        self.inventory = KubernetesInventory(
+            publish_load_balancers=True, starting_pods=self.starting_pods, parent_history=parent_history
+        )
 
     def service(self, name: str, labels=None, **spec) -> None:
         spec = {"ports": [{"name": "http", "port": 80}]} | spec

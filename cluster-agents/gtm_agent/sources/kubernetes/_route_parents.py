@@ -6,10 +6,15 @@ hosts that are still served. It keeps none of a deleted Gateway, whose addresses
 """
 
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass
+from pathlib import Path
+
+import msgspec
 
 from gtm.model.document.gateway_api.http_route import CONTROLLER_NAME
 from gtm.model.ids import ServiceKey
+from gtm_agent.health._saved_addresses import SavedAddresses
 from gtm_agent.kubernetes.ingress_types import (
     KubeGateway,
     KubeGatewayListener,
@@ -47,6 +52,52 @@ class RouteParents:
         return bool(self.unresolved) or any(
             each.parent in changed or ("Gateway", each.gateway) in changed for each in self.attachments
         )
+
+
+class ParentHistory:
+    """Each route's last parents, by its kind and name. Without a `path`, a restart forgets them."""
+
+    def __init__(self, path: Path | None = None) -> None:
+        self.saved = SavedAddresses(path)
+        self._current: dict[ParentKey, tuple[str, RouteParents]] = {}
+        """The UID and parents of each route."""
+        self._is_listed = False
+
+    def current(self, route: ParentKey) -> RouteParents:
+        return self._current[route][1] if route in self._current else RouteParents()
+
+    def previous(self, route: ParentKey, uid: str) -> RouteParents:
+        """The first lists arrive in any order, so the saved parents stay in effect until all have arrived."""
+        if not self._is_listed:
+            with suppress(ValueError, msgspec.MsgspecError):
+                saved_uid, text = self.saved.get(_saved_name(route))
+                if saved_uid == uid:
+                    return msgspec.json.decode(text, type=RouteParents)
+        return self.current(route)
+
+    def record(self, route: ParentKey, uid: str, parents: RouteParents) -> None:
+        self._current[route] = uid, parents
+        if self._is_listed:
+            fields = (uid, msgspec.json.encode(parents, order="deterministic").decode())
+            self.saved.set(_saved_name(route), fields if parents.attachments else ())
+
+    def forget(self, route: ParentKey) -> None:
+        self._current.pop(route, None)
+        self.saved.set(_saved_name(route), ())
+
+    def finish_listing(self) -> None:
+        """Replace the previous run's records, once."""
+        if not self._is_listed:
+            self._is_listed = True
+            for name in self.saved.by_name.keys() - set(map(_saved_name, self._current)):
+                self.saved.set(name, ())
+            for route, (uid, parents) in list(self._current.items()):
+                self.record(route, uid, parents)
+
+
+def _saved_name(route: ParentKey) -> str:
+    kind, key = route
+    return f"{kind} {key}"
 
 
 def resolve_parents(

@@ -25,7 +25,7 @@ from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeListene
 from gtm_agent.services import HostRoute, LoadBalancerAddress, ProbeSpec, RequestPath
 from gtm_agent.signal_settings import SignalQueries
 from gtm_agent.sources.kubernetes._released_addresses import ReleasedAddresses
-from gtm_agent.sources.kubernetes._route_parents import ParentKey, RouteParents, resolve_parents
+from gtm_agent.sources.kubernetes._route_parents import ParentHistory, ParentKey, resolve_parents
 from gtm_agent.sources.kubernetes.annotations import (
     ADDRESS,
     address_errors,
@@ -106,6 +106,7 @@ class RouteIndex:
         is_external_name: Callable[[ServiceKey], bool] = lambda _: False,
         has_ready_pod: Callable[[ServiceKey], bool] = lambda _: True,
         monotonic_s: Callable[[], float] = lambda: 0.0,
+        parent_history: ParentHistory | None = None,
     ) -> None:
         self._has_ready_pod = has_ready_pod
         self.released_addresses = ReleasedAddresses(monotonic_s)
@@ -119,7 +120,7 @@ class RouteIndex:
         self._gateway_errors: dict[ServiceKey, tuple[ObjectError, ...]] = {}
         self._listener_sets: dict[ParentKey, KubeListenerSet] = {}
         self._routes: dict[RouteObjectKey, KubeRoute] = {}
-        self._parents: dict[RouteObjectKey, RouteParents] = {}
+        self._parents = parent_history or ParentHistory()
         self._entries: dict[RouteObjectKey, _RouteIndexEntry] = {}
         self._entries_by_service: dict[ServiceKey, dict[RouteObjectKey, _RouteIndexEntry]] = {}
         self._services_by_backend: dict[ServiceKey, dict[RouteObjectKey, ServiceKey]] = {}
@@ -158,7 +159,7 @@ class RouteIndex:
 
     def _read_routes_of(self, changed: set[ParentKey]) -> None:
         for object_key, route in self._routes.items():
-            if self._parents[object_key].involves(changed):
+            if self._parents.current(object_key).involves(changed):
                 self._read_route(object_key, route)
 
     def update_routes(self, object_kind: str, changes: Iterable[ObjectChange[KubeRoute]]) -> None:
@@ -166,7 +167,7 @@ class RouteIndex:
             object_key = (object_kind, change.key)
             if change.object is None:
                 self._routes.pop(object_key, None)
-                self._parents.pop(object_key, None)
+                self._parents.forget(object_key)
                 self._put(object_key, None, None, None)
             else:
                 self._routes[object_key] = change.object
@@ -174,6 +175,7 @@ class RouteIndex:
 
     def pop_changed_services(self) -> set[ServiceKey]:
         """Return the GlobalServices affected by changes since the last call."""
+        self._parents.finish_listing()
         for host in self.released_addresses.pop_expired():
             for object_key, entry in self._entries_by_host.get(host, {}).items():
                 self._changed_services.add(entry.global_service)
@@ -413,10 +415,9 @@ class RouteIndex:
         return next((KubeEventSubject(kind, name, entry.object_uid) for (kind, name), entry in invalid), None)
 
     def _read_route(self, object_key: RouteObjectKey, route: KubeRoute) -> None:
-        previous = self._parents.get(object_key, RouteParents())
-        self._parents[object_key] = parents = resolve_parents(
-            route, self._gateways, self._listener_sets, previous
-        )
+        previous = self._parents.previous(object_key, route.metadata.uid)
+        parents = resolve_parents(route, self._gateways, self._listener_sets, previous)
+        self._parents.record(object_key, route.metadata.uid, parents)
         labels = {each.gateway: _export_label(self._gateways[each.gateway]) for each in parents.attachments}
         is_gateway_exported = any(labels.values())
         needs_exported_parent = is_gateway_exported and _export_label(route) is None
@@ -429,6 +430,9 @@ class RouteIndex:
         parsed = read_route(route, [(gateways[each.gateway], each.listeners) for each in used])
         if not parsed.hosts and False in labels.values():
             parsed = replace(parsed, errors=(*parsed.errors, f'its Gateway has the label {EXPORT}: "false"'))
+        if not parents.attachments and parents.unresolved:
+            names = ", ".join(f"{kind} {key}" for kind, key in sorted(parents.unresolved))
+            parsed = replace(parsed, errors=(*parsed.errors, f"the agent finds no Gateway for {names}"))
         if needs_exported_parent and redirect_hosts(route) == {""}:
             # A shared redirect to HTTPS would otherwise claim the hosts that other namespaces serve.
             parsed = replace(parsed, needs_no_backend=False)
@@ -468,7 +472,7 @@ class RouteIndex:
         own_label = _export_label(kube_object)
         export_label = gateway_export_label if own_label is None else own_label
         after = _build_entry(object_key, kube_object, parsed_route, before, export_label)
-        blocking = self._parents.get(object_key, RouteParents()).blocking
+        blocking = self._parents.current(object_key).blocking
         self._entries[object_key] = after = replace(
             after,
             address_annotation_errors=address_annotation_errors,

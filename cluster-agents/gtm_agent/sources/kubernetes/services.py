@@ -26,6 +26,7 @@ from gtm_agent.kubernetes.service_export import (
 from gtm_agent.services import DiscoveredEndpoint, DiscoveredService, DiscoveredServices, HostRoute
 from gtm_agent.sources.kubernetes._backend_grace import added_backends
 from gtm_agent.sources.kubernetes._endpoints import pod_key, read_endpoints, slices_of_ip_family
+from gtm_agent.sources.kubernetes._route_parents import ParentHistory
 from gtm_agent.sources.kubernetes._service_spec import (
     HEADLESS,
     build_export,
@@ -66,6 +67,7 @@ class KubernetesInventory:
         publish_load_balancers: bool = False,
         external_name_domains: Sequence[str] = (),
         starting_pods: StartingPods | None = None,
+        parent_history: ParentHistory | None = None,
     ) -> None:
         self._starting_pods = starting_pods or StartingPods(grace_period_s=0)
         self._warnings: dict[ServiceKey, dict[KubeEventSubject, tuple[str, ...]]] = {}
@@ -85,7 +87,11 @@ class KubernetesInventory:
         self._outdated_exports: set[ServiceKey] = set()
         self._desired: dict[ServiceKey, DiscoveredService] = {}
         self.route_index = RouteIndex(
-            self._exports, self._is_external_name, self._has_ready_pod, self._starting_pods.monotonic_s
+            self._exports,
+            self._is_external_name,
+            self._has_ready_pod,
+            self._starting_pods.monotonic_s,
+            parent_history,
         )
         self._dirty_services: set[ServiceKey] = set()
         self._changed_nodes: set[str] = set()

@@ -25,6 +25,7 @@ from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeListene
 from gtm_agent.kubernetes.service_export import ServiceExport
 from gtm_agent.kubernetes.service_import import IMPORTED_LABEL, derived_service_name
 from gtm_agent.services import DiscoveredServices
+from gtm_agent.sources.kubernetes._route_parents import ParentHistory
 from gtm_agent.sources.kubernetes._starting_pods import StartingPods
 from gtm_agent.sources.kubernetes.route_index import EXPORT
 from gtm_agent.sources.kubernetes.services import KubernetesInventory
@@ -126,10 +127,12 @@ class KubernetesSource:
             if kinds_to_publish_addresses_of
             else StartingPods(grace_period_s=0)
         )
+        self._parent_history = ParentHistory(state_dir and state_dir / "route-parents.json")
         self._inventory = inventory = KubernetesInventory(
             publish_load_balancers="service" in kinds_to_publish_addresses_of,
             external_name_domains=external_name_domains,
             starting_pods=self._starting_pods,
+            parent_history=self._parent_history,
         )
         self.metrics = InformerMetrics(registry)
         self._exports = self._informer(EXPORTS, inventory.update_exports)
@@ -248,6 +251,7 @@ class KubernetesSource:
             on_services(self._inventory.all_services())
             group.create_task(self._status_writer.run())
             group.create_task(self._starting_pods.saved.run())
+            group.create_task(self._parent_history.saved.run())
             while True:
                 self._status_writer.collect_errors()
                 await wait_for_event(self._changed, self._inventory.seconds_until_expiry())

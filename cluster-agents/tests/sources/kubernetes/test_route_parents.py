@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Routes that move between Gateways and ListenerSets."""
 
+import asyncio
+
 import msgspec
 import pytest
 
@@ -9,7 +11,9 @@ from gtm.kubernetes.objects import ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm.model.report import UnresolvedParent
 from gtm_agent.kubernetes.ingress_types import KubeGateway, KubeListenerSet, KubeRoute
+from gtm_agent.sources.kubernetes._route_parents import ParentHistory
 from tests.support.ingress_clusters import EXPORTED, IngressCluster, first_cycle, fleet_world, zone
+from tests.support.waiting import until
 
 HOST = "shop.example.com"
 FRONT = {"name": "front", "namespace": "infra"}
@@ -21,8 +25,8 @@ def change(kind, name, namespace="shop", labels=None, **fields):
     return ObjectChange(ServiceKey(namespace, name), msgspec.convert({"metadata": metadata, **fields}, kind))
 
 
-def with_pods():
-    cluster = IngressCluster()
+def with_pods(parent_history=None):
+    cluster = IngressCluster(parent_history=parent_history)
     cluster.pods("web", "ready")
     return cluster
 
@@ -90,6 +94,36 @@ def test_a_new_route_is_exported_only_if_the_gateway_admits_its_listener_set(all
     cluster.inventory.route_index.update_listener_sets("ListenerSet", [listener_set(accepted)])
     cluster.inventory.route_index.update_gateways([gateway(allowed)])
     assert bool(cluster.reports()) == is_served
+
+
+@pytest.mark.parametrize("moves_while_stopped", [False, True])
+async def test_a_restarted_agent_keeps_the_previous_gateway(tmp_path, moves_while_stopped):
+    path, missing = tmp_path / "parents.json", {"kind": "ListenerSet", "name": "own"}
+    history = ParentHistory(path)
+    cluster = with_pods(history)
+    cluster.inventory.route_index.update_gateways([gateway()])
+    attach(cluster, FRONT)
+    assert state(cluster) == (AT_GATEWAY, ())
+    if not moves_while_stopped:
+        attach(cluster, missing)
+    saving = asyncio.create_task(history.saved.run())
+    await until(path.exists)
+    saving.cancel()
+
+    restarted = with_pods(ParentHistory(path))
+    attach(restarted, missing)  # Routes may be listed before their Gateways.
+    restarted.inventory.route_index.update_gateways([gateway()])
+    assert state(restarted) == (AT_GATEWAY, (UnresolvedParent(HOST, "ListenerSet shop/own"),))
+    attach(restarted, {"kind": "Service", "name": "web"})
+    attach(restarted, missing)
+    assert not restarted.reports()
+
+
+def test_an_exported_route_without_any_gateway_reports_its_parent():
+    cluster = with_pods()
+    cluster.route("shop", HOST, ["missing"], {"backendRefs": [{"name": "web", "port": 80}]}, EXPORTED)
+    assert not cluster.reports()
+    assert "finds no Gateway for Gateway shop/missing" in str(cluster.inventory.errors)
 
 
 def test_the_addresses_of_a_deleted_gateway_are_not_kept():
