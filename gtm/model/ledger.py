@@ -108,6 +108,7 @@ class ServiceLedger(msgspec.Struct, frozen=True, kw_only=True):
     - `failed`: the addresses of targets and external gateways that a quorum found unhealthy.
     - `impaired`: by cluster, the state of a gray failure and the step that its shift has reached.
     - `failing_requests`: the clusters that failed nearly all requests, and still fail their checks.
+    - `is_overloaded`: a healthy cluster has been impaired since two or more others began to fail.
     """
 
     out: dict[ClusterAndSideText, OutOfRotation] = {}
@@ -120,6 +121,7 @@ class ServiceLedger(msgspec.Struct, frozen=True, kw_only=True):
     failed: tuple[TargetAddress, ...] | msgspec.UnsetType = msgspec.UNSET
     impaired: ImpairmentByCluster | msgspec.UnsetType = msgspec.UNSET
     failing_requests: tuple[ClusterName, ...] | msgspec.UnsetType = msgspec.UNSET
+    is_overloaded: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 class HostOwner(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

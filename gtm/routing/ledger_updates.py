@@ -33,7 +33,12 @@ from gtm.routing.eligibility import (
 )
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shared_outage import failure_window_s, is_in_shared_outage
-from gtm.routing.shares.panic import is_below_half_healthy, is_damped, review_failing_requests
+from gtm.routing.shares.panic import (
+    is_below_half_healthy,
+    is_damped,
+    review_failing_requests,
+    review_overload,
+)
 from gtm.routing.timing.flap_damping import (
     FORGET_BELOW,
     PENALTY_PER_FAILURE,
@@ -121,7 +126,7 @@ def service_write(
         ledger_builder.change_reasons += describe_impairment_changes(
             old_ledger.impaired or {}, impairment_by_cluster
         )
-    record = _with_failing_requests(world, ledger_builder, record)
+    record = _with_panic_evidence(world, ledger_builder, record)
     if record.failed != old_ledger.failed:
         ledger_builder.change_reasons.append(
             f"addresses that fail their health check: {len(record.failed or ())}"
@@ -136,7 +141,7 @@ def service_write(
     )
 
 
-def _with_failing_requests(
+def _with_panic_evidence(
     world: World, ledger_builder: _LedgerBuilder, record: ServiceLedger
 ) -> ServiceLedger:
     service = ledger_builder.service
@@ -147,7 +152,12 @@ def _with_failing_requests(
         ledger_builder.change_reasons.append(
             f"clusters that fail their checks and their requests: {', '.join(failing) or 'none'}"
         )
-    return replace(record, failing_requests=failing or msgspec.UNSET)
+    is_overloaded = review_overload(replace(record, is_overloaded=service.ledger.is_overloaded))
+    if is_overloaded and not service.ledger.is_overloaded:
+        ledger_builder.change_reasons.append("a healthy cluster is impaired while others fail their checks")
+    return replace(
+        record, failing_requests=failing or msgspec.UNSET, is_overloaded=is_overloaded or msgspec.UNSET
+    )
 
 
 def _single_active_write(world: World, service: ServiceInputs) -> LedgerWrite | None:

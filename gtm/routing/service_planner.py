@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from gtm.health.rotation_status import AccessPath
 from gtm.model.document import AllDownFallback
+from gtm.model.document.global_service import Strategy
 from gtm.model.geography.site_orders import SiteOrder
 from gtm.model.ids import ClusterName
 from gtm.model.ledger import BudgetedShares
@@ -41,7 +42,12 @@ from gtm.routing.optimizer.problem import (
 from gtm.routing.service_clusters import client_routes, service_cluster, unreachable_last_resorts
 from gtm.routing.shares.change_budget import BudgetedRoutes, apply_change_budget
 from gtm.routing.shares.fast_failover import remove_failed_clusters
-from gtm.routing.shares.panic import candidates_in_panic, clusters_failing_requests, find_panic
+from gtm.routing.shares.panic import (
+    candidates_in_panic,
+    clusters_failing_requests,
+    find_panic,
+    spreads_clients,
+)
 from gtm.routing.shares.ranking import CandidateRankingBySource, costs_of, demand_rows, rank_candidates
 from gtm.routing.shares.rollout import move_between_clusters, split_subsets
 from gtm.routing.shares.site_orders import apply_order, orders_by_source, without_reserved_sites
@@ -505,6 +511,10 @@ def _with_panic(service: ServiceInputs, inputs: RouteInputs, needed: float | Non
     candidates = candidates_in_panic(inputs.candidates, panic, broken)
     distrusted = {candidate.cluster: candidate for candidate in panic.destinations}
     if panic.has_healthy_cluster:
+        # With a known capacity, the optimizer spreads the overflow.
+        is_nearest = inputs.routing.strategy == Strategy.NEAREST and needed is None
+        if is_nearest and spreads_clients(inputs.candidates[0].cluster, panic):
+            inputs = replace(inputs, routing=inputs.routing.model_copy(update={"strategy": Strategy.SPRAY}))
         return replace(inputs, candidates=candidates, distrusted=distrusted)
     candidates = tuple(distrusted.get(candidate.cluster, candidate) for candidate in candidates)
     return replace(inputs, candidates=candidates, failed_in_panic=panic.destinations)

@@ -50,6 +50,12 @@ SCENARIOS = {
     "a surge overloads a primary whose standbys have broken checks": three_sites(
         SURGE, *failing("broken-check", "c2", "c3"), capacity=1.2, **FAILOVER
     ),
+    "a cluster crashes a minute after a release broke another, at a low rate": three_sites(
+        *failing("bad-release", "c2"), *failing("crash", "c3", start_s=90), rate=0.2
+    ),
+    "broken checks fail two small clusters a minute apart": three_sites(
+        *failing("broken-check", "c2"), *failing("broken-check", "c3", start_s=90), capacity=0.5
+    ),
     "a dependency fails every request while two clusters have broken checks": three_sites(
         Incident("dependency", 40, 30), *failing("broken-check", "c2", "c3"), capacity=0.4
     ),

@@ -7,7 +7,10 @@ import re
 import pytest
 
 from gtm.model.document import KINDS
-from gtm.store import codec
+from gtm.model.ids import ServiceKey
+from gtm.model.ledger import ServiceLedger
+from gtm.model.report import Exposure, ServiceReport, UnresolvedParent
+from gtm.store import codec, keys
 from tests.upgrade.release import CURRENT, FIXTURES, HERE, SCRIPTS, Release, old_release
 
 pytestmark = pytest.mark.integration
@@ -48,6 +51,24 @@ async def test_the_previous_release_reads_the_records_that_this_release_writes()
     assert "addedLater" in errors[0]
     assert [list(each) for each in written] == [list(each) for each in written_by_old]
     assert len({key.split("/")[1] for each in written for key in each}) >= 14
+
+
+async def test_the_previous_release_reads_reports_and_ledgers_with_new_fields():
+    parents = (UnresolvedParent("shop.example.com", "ListenerSet shop/own"),)
+    report = ServiceReport(exposure=Exposure(hosts=("shop.example.com",), unresolved_parents=parents))
+    key, written = keys.service_report("eu", ServiceKey("shop", "web")), codec.encode(report).decode()
+    assert "ListenerSet shop/own" in written
+    records = [
+        (key, written),
+        (
+            "ledger/shop/web",
+            codec.encode(ServiceLedger(failing_requests=("eu",), is_overloaded=True)).decode(),
+        ),
+        (key, written.replace('["shop.example.com"]', "1")),
+    ]
+    (errors,) = await call(old_release(), decode=records)
+    assert len(errors) == 1, errors
+    assert "exposure.hosts" in errors[0]
 
 
 async def test_every_old_field_remains_and_no_new_field_is_stored_by_default():

@@ -3,10 +3,11 @@
 
 A source panics when two or more clusters drop below half healthy within five minutes of each other, and the
 rest have too few endpoints. A damped cluster counts as down throughout, so that panic does not flap with it.
-The strategy then runs as if those clusters were healthy, except for any whose requests fail too.
+The strategy then runs as if those clusters were healthy, except for any whose requests fail too, or whose
+clients have already moved.
 
-Invariant: while a healthy cluster is left, a failed cluster gets only clients that the strategy would give it
-if it were healthy.
+Invariant: a healthy cluster keeps its own clients. It also keeps those that a failed cluster sent it before
+panic mode began, unless it cannot serve them.
 """
 
 import math
@@ -20,12 +21,15 @@ from gtm.health.failed_requests import count_failures
 from gtm.model.document import Routing
 from gtm.model.document.global_service import Strategy
 from gtm.model.document.gray_failure import DEFAULT_GRAY_FAILURE
+from gtm.model.ledger import ServiceLedger
 from gtm.model.reason import FAILS_REQUESTS, Because, Reason
 from gtm.model.signals import HANG_WINDOW_S, Signal
 from gtm.routing.eligibility import ClusterRotationPhase, FallbackTier, RoutingCandidate
 from gtm.routing.inputs.service import EndpointCounts, ServiceInputs
 
 PANIC_WINDOW_S = 300.0
+SIMULTANEOUS_S = 15.0
+"""Checks notice one event up to this far apart, and most DNS clients have not moved by then."""
 FAILING_RATIO = 0.9
 """A cluster that fails this share of its requests is broken, and not merely overloaded."""
 
@@ -37,6 +41,10 @@ class Panic(msgspec.Struct, frozen=True, kw_only=True):
     """The clusters that are below half healthy or damped."""
     destinations: tuple[RoutingCandidate, ...]
     """The clusters that may get traffic whatever their health, in cost order."""
+    displaced: frozenset[str] = frozenset()
+    """The failed clusters whose clients moved before panic mode began, or whose requests fail too."""
+    is_overloaded: bool = False
+    """Whether the healthy clusters cannot serve the clients that they took over."""
 
     @property
     def has_healthy_cluster(self) -> bool:
@@ -69,9 +77,7 @@ def find_panic(
         if candidate.cluster in below_half_healthy_since
         and (2 * candidate.healthy_endpoint_count < candidate.endpoint_count or is_damped(candidate))
     }
-    if endpoints_needed is None:
-        endpoints_needed = _endpoints_with_a_share(candidates, routing) / 2
-    if (started_at := _started_at(candidates, failed_at, endpoints_needed)) is None:
+    if (started_at := _started_at(candidates, routing, failed_at, endpoints_needed)) is None:
         return None
     broken = clusters_failing_requests(service)
     # Only gtm's own gateways can use unready pods.
@@ -83,9 +89,55 @@ def find_panic(
     panic = Panic(failed=frozenset(failed_at), destinations=tuple(usable))
     if not panic.has_healthy_cluster:
         return panic
-    # The clients of a cluster that left long before have settled elsewhere.
-    recent = [each for each in usable if _left_at(service, each, failed_at) >= started_at - PANIC_WINDOW_S]
-    return replace(panic, destinations=tuple(recent))
+    # A later drain or lost pod can complete the conditions too, when the clients have long moved.
+    before = _before_later_losses(service, all_candidates, candidates, failed_at, started_at)
+    began_at = _started_at(before, routing, failed_at, None)
+    displaced = broken | {
+        each.cluster
+        for each in candidates
+        if each.cluster in failed_at
+        and (began_at is None or _left_at(service, each, failed_at) < began_at - SIMULTANEOUS_S)
+    }
+    is_overloaded = endpoints_needed is not None or bool(service.ledger.is_overloaded)
+    destinations = tuple(
+        each
+        for each in usable
+        if _left_at(service, each, failed_at) >= started_at - PANIC_WINDOW_S
+        and (is_overloaded or each.cluster not in displaced)
+    )
+    return replace(panic, destinations=destinations, displaced=displaced, is_overloaded=is_overloaded)
+
+
+def spreads_clients(nearest_cluster: str, panic: Panic) -> bool:
+    """Return whether a failed cluster's clients use all destinations, and not only the next nearest.
+
+    They do if that destination fails its checks too, or if the healthy clusters are overloaded.
+    """
+    is_next_in_trouble = panic.is_overloaded or panic.destinations[0].cluster in panic.failed
+    return nearest_cluster in panic.displaced and is_next_in_trouble
+
+
+def review_overload(ledger: ServiceLedger) -> bool:
+    """Return the next value of `is_overloaded`. It outlasts the overload, which would otherwise return."""
+    impaired = {name for name, record in (ledger.impaired or {}).items() if record.is_confirmed}
+    return len(ledger.declined) > 1 and bool(ledger.is_overloaded or impaired - ledger.declined.keys())
+
+
+def _before_later_losses(
+    service: ServiceInputs,
+    all_candidates: Sequence[RoutingCandidate],
+    candidates: Sequence[RoutingCandidate],
+    failed_at: Mapping[str, float],
+    started_at: float,
+) -> list[RoutingCandidate]:
+    """Restore the healthy clusters' unready endpoints, and the clusters that left after `started_at`."""
+    present = {each.cluster for each in candidates}
+    return [
+        each if each.cluster in failed_at else replace(each, healthy_endpoint_count=each.endpoint_count)
+        for each in all_candidates
+        if each.cluster in present
+        or (each.cluster not in service.ledger.declined and _left_at(service, each, {}) > started_at)
+    ]
 
 
 def _endpoints_with_a_share(candidates: Sequence[RoutingCandidate], routing: Routing) -> int:
@@ -98,9 +150,14 @@ def _endpoints_with_a_share(candidates: Sequence[RoutingCandidate], routing: Rou
 
 
 def _started_at(
-    candidates: Sequence[RoutingCandidate], failed_at: Mapping[str, float], endpoints_needed: float
+    candidates: Sequence[RoutingCandidate],
+    routing: Routing,
+    failed_at: Mapping[str, float],
+    endpoints_needed: float | None,
 ) -> float | None:
     """Return the time of the failure that completed both conditions for panic mode, if one did."""
+    if endpoints_needed is None:
+        endpoints_needed = _endpoints_with_a_share(candidates, routing) / 2
     failed = sorted(
         (failed_at[each.cluster], each.endpoint_count) for each in candidates if each.cluster in failed_at
     )

@@ -266,7 +266,7 @@ def test_two_failures_within_five_minutes_trigger_panic_if_too_few_endpoints_rem
     sick = {"ap": 0, "eu": 10, "us": 1}
     spray = Routing(strategy="spray")
     assert "ap" not in shares(world(spray, healthy=sick))
-    panicked = world(spray, healthy=sick, service_ledgers=facts(declined={"ap": 900.0, "us": 990.0}))
+    panicked = world(spray, healthy=sick, service_ledgers=facts(declined={"ap": 980.0, "us": 990.0}))
     assert shares(panicked) == {"ap": 34, "eu": 33, "us": 33}
     assert reasons(panicked) == {"ap": "panic", "eu": "sprayed", "us": "panic"}
     apart = world(spray, healthy=sick, service_ledgers=facts(declined={"ap": 600.0, "us": 990.0}))
@@ -286,7 +286,7 @@ def test_a_lost_cluster_gets_no_share_in_panic_mode() -> None:
     now = world(
         Routing(strategy="spray"),
         healthy={"ap": 0, "eu": 0, "us": 0, "b": 10},
-        service_ledgers=facts(declined={"ap": 900.0, "us": 990.0, "eu": 990.0}),
+        service_ledgers=facts(declined={"ap": 980.0, "us": 990.0, "eu": 990.0}),
         cluster_ledgers=Map({"us": ClusterLedger(lost=DEAD)}),
     )
     assert shares(now).keys() == {"ap", "eu", "b"}
