@@ -19,6 +19,7 @@ from tests.simulation.generated_ingress.history_judge import MEASURES
 from tests.simulation.generator import (
     generate,
     generate_false_alarm,
+    generate_panic,
     generate_recovery,
     generate_with_site_orders,
 )
@@ -136,6 +137,13 @@ def parse_options(arguments=None):
         action="store_const",
         const=generate_with_site_orders,
         help="generate only services with routing.orderByLocality",
+    )
+    parser.add_argument(
+        "--panics",
+        dest="generate",
+        action="store_const",
+        const=generate_panic,
+        help="generate only surges, broken checks and bad releases that hit most clusters",
     )
     parser.add_argument("--ingress", action="store_true", help="judge lost sites behind load balancers")
     parser.add_argument("--histories", action="store_true", help="judge ingresses that change and fail")

@@ -174,6 +174,34 @@ def generate_false_alarm(seed):
     )
 
 
+def generate_panic(seed):
+    """Return three or four clusters, most of which fail their checks, at once or one after the other."""
+    rng = random.Random(seed)
+    names = ("c1", "c2", "c3", "c4")[: rng.choice([3, 3, 4])]
+    strategy = _pick(rng, {"nearest": 3, "failover": 2, "spray": 1})
+    usual_load = 1 if strategy == "failover" else 1 / len(names)
+    capacity = round(usual_load * rng.choice([1.3, 2.4, 4]), 3)
+    causes = rng.choice([["broken-check"], ["bad-release"], ["broken-check", "bad-release", "crash"]])
+    gap_s = rng.choice([0, 5, 30, 60])
+    failing = rng.sample(names, len(names) - 1)
+    end_s = 110 + gap_s * (len(failing) - 1)
+    incidents = [Incident("surge", 20, end_s - 20, growth=rng.choice([1.5, 2]))] if rng.random() < 0.4 else []
+    for position, name in enumerate(failing):
+        start_s = 30 + position * gap_s
+        incidents.append(Incident(rng.choice(causes), start_s, end_s - start_s, name))
+    return Scenario(
+        sites=tuple(Site(*place, capacity=capacity) for place in zip(names, _REGIONS, strict=False)),
+        incidents=tuple(incidents),
+        strategy=strategy,
+        order=names if strategy == "failover" else (),
+        rate=rng.choice([0.5, 40, 40]),
+        public_share=rng.choice([0.0, 0.5, 1.0]),
+        ttl_s=(5, 10),
+        declares_capacity=rng.random() < 0.25,
+        seed=seed,
+    )
+
+
 def _scenario(rng, seed):
     scenario = _fleet(rng, seed)
     incidents = []
