@@ -3,11 +3,15 @@
 
 import pytest
 from msgspec.structs import replace
+from rich.console import Console
 
+from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.cli.render.forecasts import show_whole_forecast
 from gtm.manager.outputs.local_answers import LocalCheckResults, narrow_plan
 from gtm.model.ids import ServiceKey
 from gtm.model.report import ClusterProfile, LocalityHealth
 from gtm.model.vote import AddressVote
+from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER
 from gtm.store import keys
 from tests.simulation.ingress_fleet import IngressFleet
 from tests.support.ingress_records import balancer, host_of, ingress_report
@@ -129,6 +133,44 @@ def test_whatif_and_doctor_report_a_host_that_cannot_be_requested():
     fleet.kill("eu")
     fleet.run(25)
     assert fleet.served_by("eu") == []
+
+
+def whatif_output(fleet):
+    console, forecast = (
+        Console(width=200),
+        _forecast(fleet.cycle.world, WhatIf(without=["eu"]), {}, ANY_OBSERVER),
+    )
+    with console.capture() as output:
+        show_whole_forecast(forecast, console, ["eu"])
+    return output.get()
+
+
+@pytest.mark.parametrize("port", [443, 8443])
+@pytest.mark.parametrize("has_checked_host", [False, True])
+def test_whatif_names_an_exempt_host_and_says_whether_it_would_stay(port, has_checked_host):
+    fleet = IngressFleet([], port=port)
+    fleet.export("shop/a", SHOP_A, "idle.example.com", backend="shop/a")
+    for cluster in EVERYWHERE:
+        exposure = fleet.store.world.services[ServiceKey("shop", "a")][cluster].exposure
+        checked = exposure.ready_http_hosts[:1] if has_checked_host else ()
+        change_report(fleet, cluster, "shop/a", exposure=replace(exposure, ready_http_hosts=checked))
+    fleet.run(20)
+    output = whatif_output(fleet)
+    fleet.kill("eu")
+    fleet.run(25)
+    assert fleet.served_by("eu") == ([] if has_checked_host else ["shop/a"])
+    effect = "leave only with the other hosts" if has_checked_host else "stay"
+    assert f"gtm cannot check idle.example.com in eu, so it would {effect} there" in output
+    assert (f"cannot check {SHOP_A}" in output) != has_checked_host
+    assert ("not detected" in output) != has_checked_host
+
+
+def test_whatif_names_a_host_that_rejects_the_checks():
+    fleet = IngressFleet(["shop/a", "shop/b"], errors={("eu", SHOP_A): "HTTP 403"})
+    fleet.run(20)
+    output = whatif_output(fleet)
+    assert f"gtm cannot check {SHOP_A} in eu" in output
+    assert output.count("cannot check") == 1
 
 
 def test_a_wildcard_alone_on_its_load_balancer_fails_over():

@@ -408,7 +408,10 @@ def _forecast(
 def _with_detection(outlook: Outlook, loss: AfterLoss) -> Outlook:
     undetected = loss.undetected_loss_warnings or msgspec.UNSET
     return msgspec.structs.replace(
-        outlook, undetected=undetected, assumption=loss.assumption or msgspec.UNSET
+        outlook,
+        undetected=undetected,
+        assumption=loss.assumption or msgspec.UNSET,
+        unchecked_hosts=loss.unchecked_hosts or msgspec.UNSET,
     )
 
 

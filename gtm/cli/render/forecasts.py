@@ -114,7 +114,12 @@ def show_whole_forecast(forecast: Row, console: Console, lost_clusters: Sequence
 
 
 def show_assumption(lost_clusters: str, forecast: Row, console: Console) -> None:
-    """Print the condition on which services leave the load balancers of lost clusters."""
+    """Print the hosts that gtm cannot check, and the condition on which services leave lost clusters."""
+    if unchecked := forecast.get("unchecked_hosts"):
+        console.print(
+            make_grid(*((Text("not checked", style="yellow"), each) for each in unchecked[:MAX_ROWS]))
+        )
+        _print_truncation_note(unchecked, "unchecked hosts", console)
     if assumption := forecast.get("assumption"):
         has_gaps = any(forecast.get(kind) for kind in ("undetected", "outcomes", "bound", "recoveries"))
         subject = "the other services" if has_gaps else "DNS"

@@ -97,6 +97,7 @@ class Survivors:
                 if report and isinstance(report.exposure, Exposure) and report.exposure.hosts:
                     hosts = (*report.exposure.ready_http_hosts, *report.exposure.path_only_hosts)
                     names = {host.gateway for host in hosts}
+                    names.update(name for group in report.exposure.host_groups for name in group.gateways)
                     names.update(name for name in report.served.public if external.get(name) in _WEB_PORTS)
                     found |= {(cluster, name) for name in names & external.keys()}
         return found

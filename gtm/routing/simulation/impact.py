@@ -61,6 +61,8 @@ class Outlook(Comparison, frozen=True, kw_only=True):
     """One sentence for each service that would keep a lost cluster in its DNS answers."""
     assumption: str | msgspec.UnsetType = msgspec.UNSET
     """The condition on which the other services leave a lost cluster. Absent if there is none."""
+    unchecked_hosts: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
+    """One sentence for each host that gtm cannot check in a lost cluster. Absent if there are none."""
     addresses: tuple[AddressChange, ...] | msgspec.UnsetType = msgspec.UNSET
     """The changes to the answers of services with targets. Absent if there are none."""
     recoveries: tuple[NeededRecovery, ...] | msgspec.UnsetType = msgspec.UNSET
@@ -83,6 +85,8 @@ class Loss(msgspec.Struct, frozen=True, kw_only=True):
     """One sentence for each service that would keep a lost cluster in its DNS answers."""
     assumption: str | msgspec.UnsetType = msgspec.UNSET
     """The condition on which the other services leave a lost cluster. Absent if there is none."""
+    unchecked_hosts: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
+    """One sentence for each host that gtm cannot check in a lost cluster. Absent if there are none."""
     recoveries: tuple[NeededRecovery, ...] | msgspec.UnsetType = msgspec.UNSET
     """The recovery plans to run. `outcomes` and `unserved` omit the services of those that are ready."""
     bound: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET

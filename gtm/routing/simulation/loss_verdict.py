@@ -82,6 +82,8 @@ class LossVerdict:
     """The client routes after the loss, for each service whose loss would go undetected."""
     assumption: str = ""
     """The condition on which the services without a gap leave a load balancer that outlives its cluster."""
+    unchecked_hosts: tuple[Sentence, ...] = ()
+    """One sentence for each host that gtm cannot check in a lost cluster."""
 
     @property
     def is_plain_yes(self) -> bool:

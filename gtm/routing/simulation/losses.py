@@ -32,6 +32,7 @@ class AfterLoss:
     plan: RoutingPlan
     undetected_loss_warnings: tuple[str, ...]
     assumption: str
+    unchecked_hosts: tuple[str, ...]
 
 
 def after_loss(
@@ -69,6 +70,7 @@ def after_loss(
         replace(replanned.plan, services=services),
         tuple(describe_gaps(verdict.undetected)),
         verdict.assumption,
+        verdict.unchecked_hosts,
     )
 
 

@@ -28,6 +28,7 @@ from gtm.routing.service_planner import plan_service, service_endpoints_needed
 from gtm.routing.shares.failover_groups import apply_failover_groups, with_group_members
 from gtm.routing.simulation._diagnosis import Diagnoser, immovable
 from gtm.routing.simulation._survivors import Survivors
+from gtm.routing.simulation._unchecked_hosts import describe_unchecked_hosts
 from gtm.routing.simulation.etcd_members import EtcdAfterLoss, EtcdMembers, etcd_without_sites
 from gtm.routing.simulation.loss_verdict import (
     LOAD_BALANCER_ASSUMPTION,
@@ -159,9 +160,10 @@ class _Loss:
                 diagnosis := self._diagnoser.of_delay(key, cluster)
             ):
                 late_gaps.append(_gap(service, cluster, diagnosis, ""))
-        behind_balancers = {cluster for cluster, _ in self._survivors.http_balancers}
+        balancers = self._survivors.http_balancers
+        behind_balancers = {cluster for cluster, _ in balancers}
         leaving = {(str(key), cluster) for key, cluster in self._affected() if cluster in behind_balancers}
-        leaving -= {(gap.service, gap.cluster) for gap in (*gaps, *standby_gaps)}
+        staying = {(gap.service, gap.cluster) for gap in (*gaps, *standby_gaps)}
         return LossVerdict(
             gaps=tuple(gaps),
             standby_gaps=tuple(standby_gaps),
@@ -169,7 +171,8 @@ class _Loss:
             cluster_gaps=self._cluster_gaps,
             etcd=store,
             dns_plans=dns_plans,
-            assumption=LOAD_BALANCER_ASSUMPTION if leaving else "",
+            assumption=LOAD_BALANCER_ASSUMPTION if leaving - staying else "",
+            unchecked_hosts=tuple(describe_unchecked_hosts(self._fleet.world, balancers, staying)),
         )
 
     def _affected(self) -> Iterator[tuple[ServiceKey, ClusterName]]:

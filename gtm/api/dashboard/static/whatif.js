@@ -103,6 +103,7 @@ export function outcome(result, lost, progress = 1) {
   return h("div", { class: "rows" },
     h("p", {}, tag(...verdictOf(result)), totals.length > 0 && h("span", { class: "quiet small" }, " Filled bar: forecast load. Line: current load. Full bar: limit.")),
     result.undetected?.map((text) => h("p", { class: "alarm" }, prose(text))),
+    result.unchecked_hosts?.map((text) => h("p", { class: "quiet" }, `${text}.`)),
     result.assumption && h("p", { class: "quiet" }, `DNS fails over only ${result.assumption}.`),
     result.recoveries?.map(({ summary }) => h("p", { class: "alarm held" }, prose(summary))),
     result.bound?.map((text) => h("p", { class: "alarm held" }, text)),
