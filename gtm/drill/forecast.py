@@ -12,6 +12,7 @@ from gtm.drill.clients.probed_services import probed_services
 from gtm.drill.evidence.moves import (
     LAB_SOURCES,
     MAX_LISTED_NAMES,
+    PUBLIC_LISTENER,
     ServiceMove,
     describe_move,
     faulted_sites,
@@ -204,7 +205,8 @@ def _service_moves(
 def _weights(service: ServicePlan) -> PercentSharesBySource:
     """A service without hosts has no clients."""
     routes = (route for route in service.routes if service.hosts or route.source.kind is SourceKind.CLUSTER)
-    return {str(route.source): route.weights for route in routes}
+    public = {PUBLIC_LISTENER + site: route.weights for site, route in (service.public_routes or {}).items()}
+    return {str(route.source): route.weights for route in routes} | public
 
 
 def _watched_moves(

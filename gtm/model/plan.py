@@ -170,6 +170,9 @@ class ServicePlan(msgspec.Struct, frozen=True, kw_only=True):
     """The service's host names in DNS, without those that another namespace owns."""
     routes: tuple[Route, ...]
     """Sorted by source."""
+    public_routes: dict[ClusterName, Route] | msgspec.UnsetType = msgspec.UNSET
+    """Where a cluster's gateways send public clients, if `routing.orderByLocality` gives these other sites
+    than the cluster's own callers. The other clusters use their callers' route for both."""
     clusters: dict[ClusterName, ServiceCluster] = {}
     ttl_s: int = 60
     """Current TTL of DNS answers, in seconds."""

@@ -233,9 +233,7 @@ def _plan_services(
             else None
         )
         result = plan_service(service, candidates, fleet, previous)
-        impaired = (
-            review_impairments(service, candidates, fleet, result.plan.routes) if result.is_complete else None
-        )
+        impaired = review_impairments(service, candidates, fleet, result.plan) if result.is_complete else None
         write = service_write(fleet.world, service, candidates, result.shares_to_record, impaired)
         planned[service.key] = PlannedService(
             cluster_names=service.cluster_names,
@@ -306,7 +304,7 @@ def _replan_under_ceilings(
     )
     for key, (service, candidates) in inputs_by_key.items():
         result = plan_service(service, candidates, fleet, None, flows.get(key))
-        impaired = review_impairments(service, candidates, fleet, result.plan.routes)
+        impaired = review_impairments(service, candidates, fleet, result.plan)
         planned_services[key] = PlannedService(
             cluster_names=service.cluster_names,
             plan=result.plan,
@@ -516,7 +514,7 @@ def _has_gray_failure_step(
     group = with_group_members([key], fleet.services, fleet.services) if resource.spec.group else [key]
     members = _with_candidates([fleet.service_inputs(member_key) for member_key in group], fleet)
     service, candidates = next(member for member in members if member[0].key == key)
-    return review_impairments(service, candidates, fleet, planned_service.plan.routes) != recorded_impairments
+    return review_impairments(service, candidates, fleet, planned_service.plan) != recorded_impairments
 
 
 def _is_due(planned_service: PlannedService, old_world: World, world: World) -> bool:

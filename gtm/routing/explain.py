@@ -161,6 +161,7 @@ def explain_service(
                 + order_lines_by_source.get(route.source, [])
                 + _route_lines(inputs, distances.explained_route(route))
                 + _gateway_lines(inputs, route)
+                + _public_route_lines(service_plan, route)
                 + _failed_link_lines(links, route)
             )
     if _has_only_targets(inputs):
@@ -204,9 +205,7 @@ def _order_lines(service: ServiceInputs, world: World) -> dict[Source, list[Expl
         return {}
     lines = {}
     for source, order in orders_by_source(service, fleet_inputs_of(world)).items():
-        text = (
-            f"{', then '.join(order.sites) or 'no site'} (orderByLocality of {', '.join(order.localities)})"
-        )
+        text = f"{', then '.join(order.sites)} (orderByLocality of {', '.join(order.localities)})"
         lines[source] = [ExplanationLine(step="order", subject=source.name, text=text, source=str(source))]
     return lines
 
@@ -408,6 +407,19 @@ def _gateway_lines(service: ServiceInputs, route: Route) -> list[ExplanationLine
         text += f"; if all targets fail, {route.fallbacks[0].cluster}"
     source = str(route.source)
     return [ExplanationLine(step="gateways", subject=route.source.name, text=text, source=source)]
+
+
+def _public_route_lines(plan: ServicePlan, route: Route) -> list[ExplanationLine]:
+    """Describe where a cluster's gateways send public clients, if not where they send its callers."""
+    cluster = route.source.name
+    public = (plan.public_routes or {}).get(cluster)
+    if public is None or public.source != route.source or cluster not in plan.clusters:
+        return []
+    shares = ", ".join(f"{name} {weight} %" for name, weight in public.weights.items()) or "no site"
+    fallbacks = ", then ".join(fallback.cluster for fallback in public.fallbacks)
+    text = f"public clients that reach {cluster} go to {shares}"
+    text += f"; if all targets fail, {fallbacks}" if fallbacks else ", with no fallback until DNS moves them"
+    return [ExplanationLine(step="gateways", subject=cluster, text=text, source=str(route.source))]
 
 
 def _failed_link_lines(links: FailedLinks, route: Route) -> list[ExplanationLine]:

@@ -6,7 +6,7 @@ The plan never reads signals. They only lead to ledger records, and `gtm.routing
 
 import dataclasses
 import math
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 
@@ -21,7 +21,7 @@ from gtm.model.document import DelayedFailback, GlobalServiceSpec
 from gtm.model.document.gray_failure import DEFAULT_GRAY_FAILURE
 from gtm.model.ids import ServiceKey
 from gtm.model.impairment import Impairment, ImpairmentState
-from gtm.model.plan import Route, SourceKind
+from gtm.model.plan import Route, ServicePlan, SourceKind
 from gtm.model.signals import Signal
 from gtm.model.syntax.humanize import humanize_duration
 from gtm.model.world import World
@@ -59,7 +59,7 @@ def needs_review(world: World, key: ServiceKey, spec: GlobalServiceSpec) -> bool
 
 
 def review_impairments(
-    service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs, routes: Sequence[Route]
+    service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs, plan: ServicePlan
 ) -> dict[str, Impairment]:
     """Return the impairments that the service's ledger should hold next."""
     detector = detector_of(service.spec)
@@ -76,7 +76,7 @@ def review_impairments(
     }
     before = service.ledger.impaired or {}
     signals = count_failures(signals, detector.settings, before)
-    view = _ServiceView(service, candidates, fleet, routes, percent_by_cluster, signals)
+    view = _ServiceView(service, candidates, fleet, plan, percent_by_cluster, signals)
     context = ShiftContext(
         now=service.now,
         detector=detector,
@@ -208,7 +208,7 @@ class _ServiceView:
     service: ServiceInputs
     candidates: CandidateClusters
     fleet: FleetInputs
-    routes: Sequence[Route]
+    plan: ServicePlan
     in_rotation_percents: Mapping[str, int]
     """The ramp or drain level of each cluster in rotation."""
     signal_by_cluster: Mapping[str, Signal]
@@ -219,18 +219,20 @@ class _ServiceView:
 
     @cached_property
     def _planned_loads(self) -> Mapping[str, float]:
-        return self._loads_under(self.routes)
+        return self._loads_under(self.plan)
 
-    def _loads_under(self, routes: Sequence[Route]) -> Mapping[str, float]:
+    def _loads_under(self, plan: ServicePlan) -> Mapping[str, float]:
         """Return the requests/s at each cluster's backends. If demand is unknown, any source may have some.
 
-        DNS sends clients to a gateway, which passes their requests on along its own route.
+        DNS sends clients to a gateway, which passes their requests on along its public route.
         """
         gateway_weights = {
-            route.source.name: route.weights for route in routes if route.source.kind is SourceKind.CLUSTER
+            route.source.name: route.weights
+            for route in (*plan.routes, *(plan.public_routes or {}).values())
+            if route.source.kind is SourceKind.CLUSTER
         }
         loads: dict[str, float] = {}
-        for route in routes:
+        for route in plan.routes:
             rate = self._rps_by_source.get(str(route.source), 0.0) if self._rps_by_source else math.inf
             for target in route.targets:
                 backend_weights: Mapping[str, int] = {target.cluster: 100}
@@ -250,7 +252,9 @@ class _ServiceView:
 
     def _routes_to(self, cluster_name: str) -> list[Route]:
         return [
-            route for route in self.routes if any(target.cluster == cluster_name for target in route.targets)
+            route
+            for route in self.plan.routes
+            if any(target.cluster == cluster_name for target in route.targets)
         ]
 
     def planned_rps(self, cluster_name: str) -> float:
@@ -292,7 +296,7 @@ class _ServiceView:
         for access in ACCESSES:
             if candidates[cluster_name, access].rank is FallbackTier.ABLE:
                 candidates[cluster_name, access] = build_candidate(service, cluster_name, access, None)
-        return self._loads_under(plan_service(service, candidates, self.fleet).plan.routes)
+        return self._loads_under(plan_service(service, candidates, self.fleet).plan)
 
     def utilisation_without(self, cluster_name: str, excluded_receivers: Collection[str]) -> float:
         service = self.service
@@ -300,7 +304,7 @@ class _ServiceView:
         allowed = {cluster for route in routes for cluster in clusters_of(route)}
         if cluster_name in self._shifted_clusters and allowed == {cluster_name}:
             # Only callers without an alternative are left. The shift has moved all the others.
-            choices = map(clusters_of, self.routes)
+            choices = map(clusters_of, self.plan.routes)
             allowed.update(*(clusters for clusters in choices if cluster_name in clusters))
         sharing_clusters = [
             cluster

@@ -50,7 +50,12 @@ from gtm.routing.shares.panic import (
 )
 from gtm.routing.shares.ranking import CandidateRankingBySource, costs_of, demand_rows, rank_candidates
 from gtm.routing.shares.rollout import move_between_clusters, split_subsets
-from gtm.routing.shares.site_orders import apply_order, orders_by_source, without_reserved_sites
+from gtm.routing.shares.site_orders import (
+    apply_order,
+    orders_by_source,
+    public_orders_by_row,
+    without_reserved_sites,
+)
 from gtm.routing.shares.strategies import (
     SOURCE_DEPENDENT,
     STRATEGIES,
@@ -128,12 +133,15 @@ def _plan_load_balanced(
         for name in service.cluster_names
         if service.counts_by_cluster[name].is_service_exported
     }
+    public_routes = _public_routes(service, candidates, fleet) if spec.routing.order_by_locality else {}
+    all_routes = (*budgeted.routes, *public_routes.values()) if public_routes else budgeted.routes
     plan = ServicePlan(
         hosts=spec.hosts or reported_hosts(service.report_by_cluster),
         routes=client_routes(budgeted.routes)
         if is_client_only(spec, service.report_by_cluster.values())
         else budgeted.routes,
-        clusters=clusters | unreachable_last_resorts(service, clusters, budgeted.routes),
+        public_routes=public_routes or msgspec.UNSET,
+        clusters=clusters | unreachable_last_resorts(service, clusters, all_routes),
         ttl_s=ttl_s(service, candidates),
         max_answers=spec.dns.max_answers,
         fallback_addresses=all_down.addresses if isinstance(all_down, AllDownFallback) else (),
@@ -148,13 +156,33 @@ def _plan_load_balanced(
         or msgspec.UNSET,
     )
     if service.latest_rollout is not None and service.latest_rollout.moves_subsets:
-        plan = replace(
-            plan, subset_split=split_subsets(service.latest_rollout, plan.routes, service.report_by_cluster)
+        split = split_subsets(
+            service.latest_rollout, (*plan.routes, *public_routes.values()), service.report_by_cluster
         )
+        plan = replace(plan, subset_split=split)
     loads = _usage_by_ceiling(service, fleet, plan.routes) if fleet.ceilings else {}
     return ServicePlanResult(
         plan=plan, shares_to_record=budgeted.shares_to_record, is_complete=is_complete, usage_by_ceiling=loads
     )
+
+
+def _public_routes(
+    service: ServiceInputs, candidates: CandidateClusters, fleet: FleetInputs
+) -> dict[ClusterName, Route]:
+    """Return the routes of the public listeners. They ignore demand, which the clients' routes divide."""
+    orders = public_orders_by_row(service, fleet)
+    if not orders or is_client_only(service.spec, service.report_by_cluster.values()):
+        return {}
+    context = dataclasses.replace(
+        _service_context(service, candidates, dataclasses.replace(fleet, demand={})),
+        order_by_source={fleet.traffic_sources[row].source: order for row, order in orders.items() if order},
+    )
+    ranked = rank_candidates(service, candidates, fleet, None, list(orders))
+    routes = (
+        route_source(_route_inputs(service, context, fleet.traffic_sources[row], members, None))
+        for row, members in ranked.candidates_by_source_row.items()
+    )
+    return {route.source.name: route for route in routes}
 
 
 def _cluster_rollout_routes(

@@ -44,6 +44,7 @@ from gtm.xds.sidecar.injected_service import SidecarGatewayRequirement
 from gtm.xds.translator._connect_timeouts import clusters_with_long_timeout
 from gtm.xds.translator.ingress_hosts import ingress_hosts
 from gtm.xds.translator.load_assignments import changed_load_assignments, load_assignments
+from gtm.xds.translator.public_clusters import with_public_clusters
 from gtm.xds.translator.scoping import ScopedCatalog, scope_catalog
 from gtm.xds.translator.service_parts import ServiceParts
 from gtm.xds.translator.shared_resources import Catalog
@@ -118,7 +119,9 @@ def assemble_assignment(
         )
     else:
         memo = previous.memo.next_generation() if previous else Memo()
-        resources_by_type = _resources_without_endpoints(catalog, cluster, split_hosts, memo)
+        resources_by_type = with_public_clusters(
+            _resources_without_endpoints(catalog, cluster, split_hosts, memo), catalog, memo
+        )
         findings = _findings(catalog, cluster)
         if is_drained:
             resources_by_type = {

@@ -19,6 +19,8 @@ from gtm.xds.translator.translation_input import prepare_translation
 from tests.simulation import resources
 from tests.simulation.resources import SERVICE
 
+PUBLIC = "public "
+"""Precedes the subset in the key of priorities that only public clients follow."""
 _QUERIES = {
     family: dns.message.make_query(resources.HOST, record_type, id=0).to_wire()
     for family, record_type in ((4, "A"), (6, "AAAA"))
@@ -107,8 +109,10 @@ class XdsCompiler:
         for cluster in clusters:
             assignments = load_assignments(self._input, cluster, None, {})
             for subset in ("", "v1", "v2"):
-                if resource := assignments.get(names.egress_cluster(SERVICE, subset)):
-                    priorities[cluster, subset] = _parse_assignment(resource.body, cluster)
+                name = names.egress_cluster(SERVICE, subset)
+                for prefix, envoy_cluster in (("", name), (PUBLIC, names.public_cluster(name))):
+                    if resource := assignments.get(envoy_cluster):
+                        priorities[cluster, prefix + subset] = _parse_assignment(resource.body, cluster)
         split = self._input.splits.splits.get(SERVICE)
         return priorities, {name: split.weights[name] for name in clusters if split and name in split.weights}
 

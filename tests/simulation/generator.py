@@ -6,7 +6,6 @@ import random
 from dataclasses import replace
 
 from tests.simulation.scenario import CONTROL_FAILURES, GRAY_FAILURES, OUTAGES, Incident, Scenario, Site
-from tests.simulation.truth import allowed_from_gateway
 
 _REGIONS = ("eu", "us", "ap", "sa")
 _CLUSTER_COUNTS = {1: 1, 2: 20, 3: 8, 4: 3, 5: 2, 6: 1, 8: 1, 9: 1, 10: 1, 12: 1}
@@ -111,12 +110,10 @@ def generate_with_site_orders(seed):
     rng = random.Random(seed)
     while not 3 <= len((scenario := _scenario(rng, seed)).sites) <= 6:
         pass
-    names, orders = scenario.names, ()
-    # gtm rejects orders that leave a gateway no site.
-    while not orders or not all(allowed_from_gateway(scenario, name, frozenset()) for name in names):
-        regions = sorted(rng.sample(scenario.regions, rng.randint(1, len(scenario.regions))))
-        orders = tuple((region, tuple(rng.sample(names, rng.randint(1, len(names))))) for region in regions)
-        scenario = replace(scenario, site_orders=orders, forbidden=(), residency=())
+    names = scenario.names
+    regions = sorted(rng.sample(scenario.regions, rng.randint(1, len(scenario.regions))))
+    orders = tuple((region, tuple(rng.sample(names, rng.randint(1, len(names))))) for region in regions)
+    scenario = replace(scenario, site_orders=orders, forbidden=(), residency=())
     return replace(
         scenario,
         sites=tuple(replace(site, capacity=Site.capacity) for site in scenario.sites),

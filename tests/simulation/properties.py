@@ -7,6 +7,7 @@ Each check yields the second and a description of its violations. `tests.simulat
 from typing import NamedTuple
 
 from tests.simulation import limits
+from tests.simulation.data_plane import PUBLIC
 from tests.simulation.incident_property import incidents
 from tests.simulation.scenario import CONTROL_FAILURES, GRAY_FAILURES, OUTAGES, SHARED_FAILURES
 from tests.simulation.truth import allowed_clusters, allowed_from_gateway
@@ -55,8 +56,8 @@ def policy(run):
             for cluster, _ in answer.shares:
                 if cluster not in allowed_clusters(scenario, region, forbidden):
                     yield now_s, f"IPv{family} clients in {region} are sent to the forbidden {cluster}"
-        for (gateway, _), levels in tick.routes.priorities.items():
-            allowed = allowed_from_gateway(scenario, gateway, forbidden)
+        for (gateway, subset), levels in tick.routes.priorities.items():
+            allowed = allowed_from_gateway(scenario, gateway, forbidden, is_public=subset.startswith(PUBLIC))
             for cluster in (cluster for level in levels for cluster, _ in level):
                 if cluster not in allowed and gateway not in tick.conditions.stopped:
                     yield now_s, f"the gateway in {gateway} has the forbidden {cluster} at a priority"

@@ -11,6 +11,7 @@ from typing import NamedTuple
 
 from gtm.routing.envoy_lb import LocalityHosts, assignment_loads
 from gtm.xds.resources.cluster.endpoints import OVERPROVISIONING
+from tests.simulation.data_plane import PUBLIC
 from tests.simulation.truth import allowed_clusters, allowed_from_gateway
 
 DUAL_STACK_SHARE = 0.3
@@ -177,9 +178,12 @@ class Traffic:
             for subset, part in ((subsets[0], 1 - percent / 100), ("v2", percent / 100)):
                 if not part:
                     continue
-                priorities = routes.priorities[gateway, subset if gateway in routes.canary else ""]
-                for cluster, share in gateway_shares(priorities, unavailable[subset], avoided):
-                    for caller, rate, bad in callers:
+                routed = subset if gateway in routes.canary else ""
+                for caller, rate, bad in callers:
+                    priorities = routes.priorities[gateway, routed]
+                    if caller == "public":
+                        priorities = routes.priorities.get((gateway, PUBLIC + routed), priorities)
+                    for cluster, share in gateway_shares(priorities, unavailable[subset], avoided):
                         if rate > 1e-12 and cluster not in conditions.unreachable:
                             caller_class = caller if cluster == gateway else "east-west"
                             arrivals[cluster][subset, caller_class, bad] += rate * part * share

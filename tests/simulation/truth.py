@@ -207,15 +207,24 @@ def allowed_clusters(scenario, region, forbidden):
 
 
 @lru_cache(maxsize=256)
-def allowed_from_gateway(scenario, cluster, forbidden):
-    """Return the clusters that a gateway may use. It obeys each client that DNS may send to its cluster."""
+def allowed_from_gateway(scenario, cluster, forbidden, *, is_public=False):
+    """Return the clusters that a gateway may use for its callers, or for its public clients.
+
+    Both obey the residency of each client that DNS may send to the cluster. Only clients obey their orders.
+    """
     region = next(site.region for site in scenario.sites if site.name == cluster)
-    clients = [client for client, regions in scenario.residency if region in regions]
-    clients += [client for client, sites in scenario.site_orders if cluster in sites]
+    if is_public:
+        orders = [sites for _, sites in scenario.site_orders if cluster in sites]
+    else:
+        orders = [sites for client, sites in scenario.site_orders if client == region]
+    clients = [region, *(client for client, regions in scenario.residency if region in regions)]
+    rules = [regions for client, regions in scenario.residency if client in clients]
     return tuple(
-        name
-        for name in allowed_clusters(scenario, region, forbidden)
-        if all(name in allowed_clusters(scenario, client, forbidden) for client in clients)
+        site.name
+        for site in scenario.sites
+        if site.name not in forbidden
+        and all(site.name in sites for sites in orders)
+        and all(site.region in regions for regions in rules)
     )
 
 

@@ -148,6 +148,7 @@ class Fleet:
     services: tuple[GlobalService, ...] = ()
     exports: Mapping[str, tuple[str, ...]] = field(default_factory=dict)
     routes: Mapping[str, tuple[Route, ...]] = field(default_factory=dict)
+    public_routes: Mapping[str, dict[str, Route]] = field(default_factory=dict)
     policies: tuple[Document, ...] = ()
     reports: Mapping[tuple[str, str], ServiceReport] = field(default_factory=dict)
     partners: Mapping[str, Bundle] = field(default_factory=dict)
@@ -207,6 +208,7 @@ class Fleet:
                     routes=tuple(
                         sorted(self.routes.get(str(doc.service), ()), key=lambda route: route.source)
                     ),
+                    public_routes=self.public_routes.get(str(doc.service), UNSET),
                     clusters=service_clusters,
                     active=self.active.get(str(doc.service), UNSET),
                 )

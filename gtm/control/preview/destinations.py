@@ -6,7 +6,7 @@ rejects a request depends on the request, so those are not evaluated.
 """
 
 from collections import defaultdict
-from collections.abc import Hashable, Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from http import HTTPStatus
 from typing import NamedTuple
@@ -211,8 +211,8 @@ def _lacks_identities(service: Service, port: ServicePortConfig) -> bool:
 def _add_rule(
     outcome: _Outcome, rule: _Rule, fleet: Reachability, callers: Callers, *, is_public: bool
 ) -> None:
-    results: list[Mapping[str, Callers]] = [fleet.failures_of(each) for each in rule.destinations] or [{}]
-    for failures in results:
+    results = [fleet.failures_of(each, is_public=is_public) for each in rule.destinations]
+    for failures in results or [{}]:
         failed = _NOBODY
         for reason, failing in failures.items():
             if affected := failing & callers:

@@ -48,7 +48,7 @@ class Reachability:
             and any(not gateway.is_foreign for gateway in world.profiles[name].gateways)
         )
         self._trusted = read_gateway_trust_bundles(world).trust_domains
-        self._failures: dict[tuple[ServiceKey, str, int], Mapping[str, Callers]] = {}
+        self._failures: dict[tuple[ServiceKey, str, int, bool], Mapping[str, Callers]] = {}
         self._hidden: dict[ServiceKey, Mapping[str, Callers]] = {}
         self._entries: dict[ServiceKey, Callers | None] = {}
         egress = read_egress_hosts(world.documents_of(Sidecar).values())
@@ -121,16 +121,18 @@ class Reachability:
             self._entries[key] = (self.callers & targets - direct or None) if targets else self.callers
         return self._entries[key]
 
-    def failures_of(self, destination: Destination) -> Mapping[str, Callers]:
+    def failures_of(self, destination: Destination, *, is_public: bool) -> Mapping[str, Callers]:
         """Return the clusters whose gateways have no healthy endpoint for a destination, by reason."""
         if destination.service is None:
             return {"a route would send traffic to a host, port or subset that is not defined": self.callers}
-        key = (destination.service, destination.subset, destination.port.number)
+        key = (destination.service, destination.subset, destination.port.number, is_public)
         if key not in self._failures:
             self._failures[key] = self._find_failures(*key)
         return self._failures[key]
 
-    def _find_failures(self, key: ServiceKey, subset: str, port: int) -> Mapping[str, Callers]:
+    def _find_failures(
+        self, key: ServiceKey, subset: str, port: int, is_public: bool
+    ) -> Mapping[str, Callers]:
         if self.services[key].is_external:
             return {}
         reports = self._world.services.get(key, Map())
@@ -145,6 +147,8 @@ class Reachability:
         routes = {
             route.source.name: route for route in plan.routes if route.source.kind is SourceKind.CLUSTER
         }
+        if is_public and plan.public_routes:
+            routes |= plan.public_routes
         failing = frozenset(
             name for name in self.callers if not _can_deliver(routes.get(name), name, peers, serving)
         )

@@ -20,6 +20,8 @@ from gtm.model.plan import SourceKind
 
 CLIENTS = f"{SourceKind.CLIENTS.value}:"
 CALLERS = f"{SourceKind.CLUSTER.value}:"
+PUBLIC_LISTENER = "public:"
+"""Precedes a site whose gateways route clients in another way than callers. It is not a source."""
 LAB_SOURCES = {"shop/web": (CLIENTS, CALLERS), "shop/checkout": (CALLERS,)}
 """The services that a lab's own load requests, each with the prefixes of its sources."""
 MAX_LISTED_NAMES = 10
@@ -74,7 +76,7 @@ def describe_move(
     forwarding_sites: Collection[str],
     failed_gateway_sites: Collection[str] = (),
 ) -> ServiceMove:
-    """Compare one service's shares. The gateways of `forwarding_sites` route clients as they do callers."""
+    """Compare one service's shares. The gateways of `forwarding_sites` may forward clients' requests."""
     answers_before, answers_after = _of_clients(before), _of_clients(after)
     served_before = _as_served(before, before, forwarding_sites)
     served_after = _as_served(after, after, forwarding_sites)
@@ -97,12 +99,13 @@ def _as_served(
     shares: SharesOfSources, gateway_shares: SharesOfSources, forwarding_sites: Collection[str]
 ) -> SharesOfSources:
     """Follow each client's request through the gateway that DNS sends it to."""
-    served = dict(shares)
+    served = {source: split for source, split in shares.items() if not source.startswith(PUBLIC_LISTENER)}
     for source, answers in _of_clients(shares).items():
         split: dict[str, float] = defaultdict(float)
         for site, percent in answers.items():
-            route = gateway_shares.get(f"{CALLERS}{site}") if site in forwarding_sites else None
-            for server, forwarded_percent in (route or {site: 100}).items():
+            route = gateway_shares.get(f"{PUBLIC_LISTENER}{site}", gateway_shares.get(f"{CALLERS}{site}"))
+            forwarded = route if route and site in forwarding_sites else {site: 100}
+            for server, forwarded_percent in forwarded.items():
                 split[server] += percent * forwarded_percent / 100
         served[source] = {site: round(percent, 2) for site, percent in split.items()}
     return served

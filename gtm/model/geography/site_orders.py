@@ -4,7 +4,7 @@
 Invariant: no path through DNS and a gateway leads a client to a site that its order does not list.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection
 from typing import NamedTuple
 
 from gtm.model.document import Routing
@@ -37,25 +37,26 @@ def client_orders(routing: Routing, client_map: ClientMapSpec | None) -> dict[st
     return {name: SiteOrder(orders[key], (key,)) if key in orders else None for name, key in keys.items()}
 
 
-def gateway_order(
-    routing: Routing, cluster: str, region: str, orders_of_clients: Iterable[SiteOrder | None]
-) -> SiteOrder | None:
-    """Return the order of a cluster's gateways, or None if they follow the strategy.
+def caller_order(routing: Routing, region: str) -> SiteOrder | None:
+    """Return the order of the callers in a region's clusters, or None if they follow the strategy."""
+    sites = routing.site_orders.get(region)
+    return SiteOrder(sites, (region,)) if sites else None
 
-    A gateway has one route for all requests, so it uses only the sites that its own callers and every client
-    that DNS may send to it allow. `orders_of_clients` is empty if DNS sends it none.
+
+def public_order(
+    routing: Routing, cluster: str, orders_of_clients: Collection[SiteOrder | None]
+) -> SiteOrder | None:
+    """Return the order of a cluster's public listener, or None if it follows the strategy.
+
+    The listener does not know by which order DNS sent a client, so it uses only the sites that all such
+    orders list. DNS has already chosen this cluster, which therefore comes first.
     """
-    distinct = set(orders_of_clients)
-    arriving = sorted(order for order in distinct if order is not None and cluster in order.sites)
-    if own := routing.site_orders.get(region):
-        ranked, binding = list(own), [SiteOrder(own, (region,)), *arriving]
-    elif arriving:
-        ranked, binding = [cluster, *(site for site in arriving[0].sites if site != cluster)], arriving
-    else:
+    arriving = sorted({order for order in orders_of_clients if order and cluster in order.sites})
+    if not arriving:
         return None
-    allowed = set(ranked).intersection(*(order.sites for order in binding))
-    reserved = routing.reserved_sites
-    if cluster not in reserved and (None in distinct or not own):
-        allowed -= reserved
-    localities = {locality for order in binding for locality in order.localities}
-    return SiteOrder(tuple(site for site in ranked if site in allowed), tuple(sorted(localities)))
+    allowed = set(arriving[0].sites).intersection(*(order.sites for order in arriving))
+    if cluster not in routing.reserved_sites and None in orders_of_clients:
+        allowed -= routing.reserved_sites
+    others = (site for site in arriving[0].sites if site in allowed and site != cluster)
+    localities = {locality for order in arriving for locality in order.localities}
+    return SiteOrder((cluster, *others), tuple(sorted(localities)))

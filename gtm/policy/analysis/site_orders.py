@@ -4,7 +4,13 @@
 from collections.abc import Iterator
 
 from gtm.model.document import ClientMapSpec, DnsPublication, DnsZone, Document, GlobalService, Routing
-from gtm.model.geography.site_orders import client_orders, gateway_order, regions_by_client_locality
+from gtm.model.geography.site_orders import (
+    caller_order,
+    client_orders,
+    public_order,
+    regions_by_client_locality,
+)
+from gtm.policy.analysis.all_routes import translate_all_routes
 from gtm.policy.analysis.dns import is_within
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.multicluster.implicit_services import is_implied
@@ -15,7 +21,7 @@ _PATH = "spec.routing.orderByLocality"
 
 
 def invalid_site_orders(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports an orderByLocality with an unknown locality or site, or that gateways cannot follow in full."""
+    """Reports an orderByLocality with an unknown locality or site, or that a TCP port cannot follow."""
     services = [service for service in resources.services if service.spec.routing.order_by_locality]
     if not services:
         return
@@ -38,7 +44,7 @@ def invalid_site_orders(resources: DocumentSet) -> Iterator[Finding]:
                 hint = suggest_name(locality, localities)
                 yield finding_on(_severity(service), service, f"{_PATH}.{locality}", message, hint)
         yield from _unknown_sites(resources, service, clusters)
-        yield from _narrowed_gateways(resources, service)
+        yield from _shared_tcp_ports(resources, service)
 
 
 def site_orders_not_served(resources: DocumentSet) -> Iterator[Finding]:
@@ -120,28 +126,27 @@ def _unknown_sites(resources: DocumentSet, service: GlobalService, clusters: lis
                 yield finding_on(Severity.WARNING, service, path, message, "deploy the service there")
 
 
-def _narrowed_gateways(resources: DocumentSet, service: GlobalService) -> Iterator[Finding]:
-    """Report the gateways whose own callers lose sites to the orders of public clients."""
+def _shared_tcp_ports(resources: DocumentSet, service: GlobalService) -> Iterator[Finding]:
+    """Report the callers that would lose their sites on a port that they share with public clients."""
     spec, use = service.spec, resources.gateway_use
-    if not (spec.ports and spec.hosts and use.has_gateways) or service.service in use.bypassing_services:
+    tcp_ports = {port.port for port in spec.ports if port.dedicated_gateway_port}
+    if not (tcp_ports and spec.hosts and use.has_gateways) or service.service in use.bypassing_services:
         return
-    of_clients = client_orders(spec.routing, resources.client_map.spec if resources.client_map else None)
+    shared = tcp_ports.intersection(translate_all_routes(resources).public_ports.get(service.service, ()))
+    if not shared:
+        return
+    client_map = resources.client_map.spec if resources.client_map else None
+    of_clients = set(client_orders(spec.routing, client_map).values())
     with_targets = {target.cluster for target in spec.targets or ()}
     for name, cluster in resources.clusters.items():
-        region = cluster.spec.locality.region
-        order = gateway_order(spec.routing, name, region, of_clients.values())
-        if order is None or name in with_targets or order.sites == spec.routing.site_orders.get(region):
-            continue
-        cause = f"the gateways in {name} also serve public clients"
-        hint = (
-            f"list the same sites for {', '.join(order.localities)}, or give callers a service without hosts"
-        )
-        if not order.sites:
-            message = f"{cause}, and no site is allowed for all their requests, so these would fail"
-            yield finding_on(_severity(service), service, _PATH, message, hint)
+        public = public_order(spec.routing, name, of_clients)
+        if own := caller_order(spec.routing, cluster.spec.locality.region):
+            is_harmless = public is not None and set(public.sites) == set(own.sites)
         else:
-            can_fail_over = len(order.sites) > 1 and region not in spec.routing.site_orders
-            message = f"{cause}, so their own callers can use only {', '.join(order.sites)}"
-            yield finding_on(
-                Severity.INFO if can_fail_over else Severity.WARNING, service, _PATH, message, hint
-            )
+            is_harmless = public is None or len(public.sites) > 1
+        if is_harmless or name in with_targets:
+            continue
+        effect = f"could use only {', '.join(public.sites)}" if public else "would not follow their order"
+        message = f"the callers in {name} share TCP port {min(shared)} with public clients, so they {effect}"
+        hint = "list the same sites in all orders, or give callers a service without hosts"
+        yield finding_on(_severity(service), service, _PATH, message, hint)

@@ -29,17 +29,20 @@ _CAP_REASONS = frozenset(
 def split_subsets(
     rollout: RolloutRecord, routes: Iterable[Route], report_by_cluster: Mapping[str, ServiceReport]
 ) -> SubsetSplit:
-    """Return the percentage that each cluster's gateways send to the new subset."""
+    """Return the percentage that each cluster's gateways send to the new subset.
+
+    A cluster's callers and public clients share the percentage. If one of their routes reaches only one
+    subset, that route decides.
+    """
     old, new = (
         _clusters_with_subset(subset, report_by_cluster)
         for subset in (rollout.old_subset, rollout.new_subset)
     )
-    weights = {}
+    possible: dict[str, list[tuple[bool, int]]] = {}
     for route in routes:
-        if route.source.kind is SourceKind.CLUSTER:
-            weight = _possible_weight(rollout, route, old, new)
-            if weight is not None:
-                weights[route.source.name] = weight
+        if route.source.kind is SourceKind.CLUSTER and (found := _possible_weight(rollout, route, old, new)):
+            possible.setdefault(route.source.name, []).append(found)
+    weights = {cluster: min(found)[1] for cluster, found in possible.items()}
     return SubsetSplit(old=rollout.old_subset, new=rollout.new_subset, weights=weights)
 
 
@@ -53,8 +56,8 @@ def _clusters_with_subset(subset: str, report_by_cluster: Mapping[str, ServiceRe
 
 def _possible_weight(
     rollout: RolloutRecord, route: Route, old_subset_clusters: set[str], new_subset_clusters: set[str]
-) -> int | None:
-    """Return one caller's weight, or None if it can reach neither subset."""
+) -> tuple[bool, int] | None:
+    """Return whether a route reaches both subsets, and its weight. Return None if it reaches neither."""
     weight = rollout.weight_in(route.source.name)
     targets = {target.cluster for target in route.targets}
     if rollout.active and not new_subset_clusters & targets:
@@ -62,9 +65,9 @@ def _possible_weight(
     for reachable in (route.in_rotation, targets | {fallback.cluster for fallback in route.fallbacks}):
         has_old, has_new = bool(old_subset_clusters & reachable), bool(new_subset_clusters & reachable)
         if has_old and has_new:
-            return weight
+            return True, weight
         if has_old or has_new:
-            return 100 if has_new else 0
+            return False, 100 if has_new else 0
     return None
 
 

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from gtm.model.document import Routing
 from gtm.model.document.service_routing import Strategy
-from gtm.model.geography.site_orders import SiteOrder, client_orders, gateway_order
+from gtm.model.geography.site_orders import SiteOrder, caller_order, client_orders, public_order
 from gtm.model.plan import Source
 from gtm.model.reason import BY_ORDER, Because, Reason
 from gtm.routing.eligibility import FallbackTier, RoutingCandidate
 from gtm.routing.inputs.fleet import FleetInputs
-from gtm.routing.inputs.service import ServiceInputs, reported_hosts
+from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.shares.ranking import exclude_by_policy
 
 
@@ -23,17 +23,31 @@ def orders_by_source(service: ServiceInputs, fleet: FleetInputs) -> Mapping[Sour
     """Return the order of each source that has one."""
     routing = service.spec.routing
     of_clients = client_orders(routing, fleet.client_map)
-    is_public = service.spec.hosts or reported_hosts(service.report_by_cluster)
-    public_orders = set(of_clients.values()) if is_public else set()
     orders = {}
     for origin in fleet.traffic_sources:
-        if (caller := origin.caller_cluster) is None:
+        if origin.caller_cluster is None:
             order = of_clients[origin.source.name]
         else:
-            arriving = () if service.targets_of(caller) else public_orders  # Targets bypass the gateways.
-            order = gateway_order(routing, caller, origin.locality.region, arriving)
+            order = caller_order(routing, origin.locality.region)
         if order is not None:
             orders[origin.source] = order
+    return orders
+
+
+def public_orders_by_row(service: ServiceInputs, fleet: FleetInputs) -> Mapping[int, SiteOrder | None]:
+    """Return the order of each cluster's public listener, where it differs from that of its callers."""
+    routing = service.spec.routing
+    if not (service.spec.hosts and service.spec.ports):
+        return {}
+    of_clients = set(client_orders(routing, fleet.client_map).values())
+    orders = {}
+    for row, origin in enumerate(fleet.traffic_sources):
+        if (cluster := origin.caller_cluster) is None or service.targets_of(cluster):
+            continue  # Targets bypass the gateways.
+        public = public_order(routing, cluster, of_clients)
+        own = caller_order(routing, origin.locality.region)
+        if (public and public.sites) != (own and own.sites):
+            orders[row] = public
     return orders
 
 

@@ -223,6 +223,11 @@ def pinned_cluster(envoy_cluster_name: str, cluster: ClusterName) -> str:
     return envoy_cluster_name.replace("|", f"{_PINNED}{cluster}|", 1)
 
 
+def public_cluster(envoy_cluster_name: str) -> str:
+    """Return the name of the copy of an egress Envoy cluster that serves public clients."""
+    return pinned_cluster(envoy_cluster_name, "_public")  # No cluster's name has an underscore.
+
+
 def egress_service(envoy_cluster_name: str) -> ServiceKey | None:
     """Return the service of an egress cluster, or None for any other name."""
     if not envoy_cluster_name.endswith(_EGRESS):

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds the load assignments (EDS) of one cluster's assignment, for the services that changed. Pure."""
 
-from collections.abc import Hashable, Iterable, Iterator, Mapping
+from collections.abc import Collection, Hashable, Iterable, Iterator, Mapping
+from dataclasses import replace
 from functools import lru_cache
 
 import msgspec
@@ -10,11 +11,13 @@ from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import Source, SourceKind
 from gtm.model.reason import Reason
 from gtm.model.single_active import ActiveCluster, LeaderCandidate
+from gtm.xds.ir.service import Service
 from gtm.xds.resource import Resource, UpdatedResources
 from gtm.xds.resources import names, session_persistence
 from gtm.xds.resources.cluster import endpoints
 from gtm.xds.resources.single_active import ActiveDecision, serialise_decision
 from gtm.xds.translator.priorities import ServicePeers, serialised_localities
+from gtm.xds.translator.public_clusters import has_public_clusters, public_assignments
 from gtm.xds.translator.translation_input import TranslationInput
 
 ResourcesByName = Mapping[str, Resource]
@@ -62,10 +65,10 @@ def changed_load_assignments(
     }
 
 
-def _assignment_names(translation: TranslationInput, keys: Iterable[ServiceKey]) -> set[str]:
+def _assignment_names(translation: TranslationInput, keys: Collection[ServiceKey]) -> set[str]:
     """Return the names of these services' Envoy clusters that have load assignments."""
     services = [translation.catalog.services[key] for key in keys if key in translation.service_peers]
-    return {
+    egress_names = {
         cluster.name
         for parts in services
         for cluster in (
@@ -74,18 +77,44 @@ def _assignment_names(translation: TranslationInput, keys: Iterable[ServiceKey])
             *(variant.egress_cluster for variant in parts.subset_and_port_parts),
         )
     }
+    if public := {key for key in keys if has_public_clusters(translation.catalog, key)}:
+        egress_names |= {
+            names.public_cluster(name) for name in egress_names if names.service_of(name) in public
+        }
+    return egress_names
 
 
 def _service_assignments(
     translation: TranslationInput, cluster: ClusterName, key: ServiceKey
 ) -> Iterable[Resource]:
-    """Return a service's load assignments, with the pinned copies for its persistent sessions."""
-    assignments = _shared_assignments(translation, cluster, key)
-    service = translation.catalog.services[key].service
+    """Return a service's load assignments, with the copies for persistent sessions and public clients."""
+    peers, service = translation.service_peers[key], translation.catalog.services[key].service
+    assignments = _with_sessions(_shared_assignments(translation, cluster, key), service, peers, cluster)
+    if not peers.routing.order_by_locality or not has_public_clusters(translation.catalog, key):
+        return assignments
+    peers = _for_public_clients(peers, cluster)
+    public = _with_sessions(_planned_assignments(translation, cluster, key, peers), service, peers, cluster)
+    return (*assignments, *public_assignments(public))
+
+
+def _for_public_clients(peers: ServicePeers, cluster: ClusterName) -> ServicePeers:
+    """Return the peers with the cluster's public route, to which the callers' order does not apply."""
+    plan = peers.service_plan
+    if plan is None or not plan.public_routes or cluster not in plan.public_routes:
+        return peers
+    return replace(
+        peers,
+        service_plan=msgspec.structs.replace(plan, routes=(plan.public_routes[cluster],)),
+        routing=peers.routing.model_copy(update={"order_by_locality": None}),
+    )
+
+
+def _with_sessions(
+    assignments: Iterable[Resource], service: Service, peers: ServicePeers, cluster: ClusterName
+) -> Iterable[Resource]:
     if not service.session_persistence.sessions:
         return assignments
-    service_plan = translation.service_peers[key].service_plan
-    route = service_plan.route(Source(SourceKind.CLUSTER, cluster)) if service_plan else None
+    route = peers.service_plan.route(Source(SourceKind.CLUSTER, cluster)) if peers.service_plan else None
     session_clusters = session_persistence.clusters_keeping_sessions(route)
     return (
         copy
@@ -98,16 +127,16 @@ def _shared_assignments(
     translation: TranslationInput, cluster: ClusterName, key: ServiceKey
 ) -> Iterable[Resource]:
     """Return the `_planned_assignments`, which are built once for all clusters with the same route."""
-    cache = translation.assignments_by_route
+    cache, peers = translation.assignments_by_route, translation.service_peers[key]
     # A change that fills the cache affects many services, and a lookup would seldom succeed.
     route_key = (
         _load_assignment_cache_key(translation, cluster, key) if len(cache) < _MAX_SHARED_ROUTES else None
     )
     if route_key is None:
-        return _planned_assignments(translation, cluster, key)
+        return _planned_assignments(translation, cluster, key, peers)
     assignments = cache.get(route_key)
     if assignments is None:
-        assignments = cache[route_key] = tuple(_planned_assignments(translation, cluster, key))
+        assignments = cache[route_key] = tuple(_planned_assignments(translation, cluster, key, peers))
     return assignments
 
 
@@ -152,17 +181,13 @@ def _decision(translation: TranslationInput, key: ServiceKey, cluster: ClusterNa
 
 
 def _planned_assignments(
-    translation: TranslationInput, cluster: ClusterName, key: ServiceKey
+    translation: TranslationInput, cluster: ClusterName, key: ServiceKey, peers: ServicePeers
 ) -> Iterator[Resource]:
     """Yield the load assignments of a service, its subsets and its additional ports.
 
     A cluster that lacks a subset or port gets no share in that load assignment.
     """
-    localities, peers, parts = (
-        translation.catalog.locality_by_cluster,
-        translation.service_peers[key],
-        translation.catalog.services[key],
-    )
+    localities, parts = translation.catalog.locality_by_cluster, translation.catalog.services[key]
     all_fallbacks = bool(parts.service.session_persistence.sessions)  # a session may be pinned to any cluster
     all_localities = serialised_localities(peers, cluster, localities, keep_all_fallbacks=all_fallbacks)
     yield _shared_load_assignment(

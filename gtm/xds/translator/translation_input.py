@@ -74,6 +74,7 @@ def _same_routes(before: ServicePeers, after: ServicePeers) -> bool:
     return (
         before.locality_by_peer == after.locality_by_peer
         and before.service_plan.routes == after.service_plan.routes
+        and before.service_plan.public_routes == after.service_plan.public_routes
         and before.service_plan.active == after.service_plan.active
     )
 

@@ -12,15 +12,21 @@ from gtm.model.document import DnsPublication, DnsZone, Routing
 from gtm.model.ledger import OutOfRotation
 from gtm.model.override import Action
 from gtm.model.plan import Source, SourceKind
+from gtm.model.report import LocalityHealth, ServiceReport
+from gtm.model.rollout import RolloutRecord, RolloutStep, RolloutWave
 from gtm.policy.analysis.rules import analyze
 from gtm.routing.compute import compute_plan
 from gtm.routing.explain import explain_service
 from gtm.routing.guards.overrides import check_override
+from gtm.routing.shares.rollout import split_subsets
 from gtm.routing.simulation._diagnosis import immovable
 from gtm.routing.simulation.scenarios import settle_ledgers, with_demand, with_drain, without_cluster
+from gtm.xds.resource import ENDPOINT
+from gtm.xds.snapshot import assemble_assignment, build_snapshot, check_snapshot, prepare_translation
 from gtm.xds.translator.priorities import ServicePeers, serialised_localities
 from tests.support.fleet_records import WEB
-from tests.support.gateway_world import service_document
+from tests.support.gateway_world import Fleet, service_document
+from tests.support.gateway_world import route as gateway_route
 from tests.unit.routing.worlds import (
     NOW,
     client_map_of_regions,
@@ -91,8 +97,8 @@ def test_all_down_applies_among_the_listed_sites_and_is_an_incident(all_down, ex
 )
 def test_a_site_that_the_strategy_omits_serves_only_the_localities_that_list_it(routing):
     state = fleet({"europe": ["ams", "fra"]}, down=["fra", "nyc"], **routing)
-    assert shares(state, EUROPE) == shares(state, cluster_source("ams")) == {"ams": 100}
-    for source in (ELSEWHERE, cluster_source("fra"), cluster_source("nyc")):
+    assert shares(state, EUROPE) == plan(state).public_routes["ams"].weights == {"ams": 100}
+    for source in (ELSEWHERE, *map(cluster_source, REGIONS)):
         assert "ams" not in destinations(state, source)
 
 
@@ -116,13 +122,62 @@ def test_a_gateway_that_the_plan_omits_does_not_serve_callers_whose_order_omits_
     assert serialised_localities(peers, "ams", localities)
 
 
-def test_a_gateway_serves_the_clients_that_reach_it_and_obeys_all_their_orders():
-    state = fleet(strategy="failover", order=["nyc", "fra", "ams"])
-    assert destinations(state, cluster_source("ams")) == ["ams", "fra"]
-    assert destinations(state, cluster_source("fra")) == ["fra"]
-    (warning,) = [text for severity, text in findings(state) if severity == "warning"]
-    assert "the gateways in fra also serve public clients, so their own callers can use only fra" in warning
-    assert any(severity == "error" for severity, _ in findings(fleet({"europe": ["fra"], "de": ["nyc"]})))
+def test_a_gateway_has_one_route_for_its_callers_and_one_for_the_clients_that_reach_it():
+    state = fleet(ORDERS | {"de": ["fra", "ams"]}, strategy="failover", order=["nyc", "fra", "ams"])
+    assert destinations(state, cluster_source("fra")) == ["fra", "ams"]
+    assert destinations(state, cluster_source("ams")) == ["nyc", "fra", "ams"]
+    assert findings(state) == []
+    lines = explain_service(state, compute_plan(state)[0], WEB)
+    assert [line.text for line in lines if "public clients" in line.text] == [
+        "public clients that reach ams go to ams 100 %; if all targets fail, fra",
+        "public clients that reach fra go to fra 100 %, with no fallback until DNS moves them",
+        "public clients that reach nyc go to nyc 100 %; if all targets fail, fra",
+    ]
+    assert list(plan(fleet({"europe": ["fra", "ams"], "de": ["fra", "ams"]})).public_routes) == ["ams"]
+    assert not plan(fleet(hosts=())).public_routes
+
+
+def test_updated_assignments_equal_new_ones_when_only_the_public_route_changes_or_goes():
+    routes = {"shop/web": (gateway_route("fra", {"fra": 100}, ["ams"]),)}
+    previous = None
+    for orders, public in ((ORDERS, "fra"), (ORDERS, "ams"), (None, None), (ORDERS, "fra")):
+        gateways = Fleet(
+            domains=dict.fromkeys(REGIONS, "example"),
+            services=(fleet(orders).global_services()[WEB],),
+            exports={"shop/web": tuple(REGIONS)},
+            routes=routes,
+            public_routes={"shop/web": {"fra": gateway_route("fra", {public: 100})}} if public else {},
+        )
+        if previous is None or public != "ams":
+            state = gateways.world()
+        translation = prepare_translation(state, gateways.plan(), previous and previous.translation)
+        previous = assemble_assignment(translation, "fra", previous)
+        new = build_snapshot(state, gateways.plan(), "fra")
+        assert dict(previous.snapshot.of(ENDPOINT)) == dict(new.of(ENDPOINT))
+        assert len(new.of(ENDPOINT)) == (2 if orders else 1)
+        assert check_snapshot(previous.snapshot) == []
+
+
+@pytest.mark.parametrize(("in_fra", "expected"), [(["v1", "v2"], 30), (["v1"], 0), (["v2"], 100)])
+def test_a_rollout_sends_no_public_client_to_a_subset_that_only_callers_can_reach(in_fra, expected):
+    waves, steps = (RolloutWave(clusters=("fra",)),), (RolloutStep(weight=30),)
+    rollout = RolloutRecord(name="r", run_id="1", old_subset="v1", new_subset="v2", waves=waves, steps=steps)
+    reports = {
+        name: ServiceReport(localities=tuple(LocalityHealth(total=1, healthy=1, subset=s) for s in subsets))
+        for name, subsets in (("fra", in_fra), ("ams", ["v1", "v2"]))
+    }
+    routes = (gateway_route("fra", {"fra": 50, "ams": 50}), gateway_route("fra", {"fra": 100}))
+    assert split_subsets(rollout, routes, reports).weights == {"fra": expected}
+
+
+def test_orders_that_would_restrict_the_callers_of_a_public_tcp_port_are_rejected():
+    tcp = {"ports": [{"name": "db", "port": 5432, "protocol": "TCP"}]}
+    ((severity, text),) = findings(fleet(spec=tcp))
+    assert severity == "error"
+    assert "the callers in fra share TCP port 5432 with public clients, so they could use only fra" in text
+    assert [level for level, _ in findings(fleet({"de": ["nyc"]}, spec=tcp))] == ["error"]
+    assert findings(fleet({"europe": ["fra", "ams"], "america": ["ams", "fra"]}, spec=tcp)) == []
+    assert findings(fleet(spec=tcp, hosts=())) == []
 
 
 @pytest.mark.parametrize(

@@ -45,6 +45,13 @@ def test_a_clients_request_follows_the_gateway_only_at_a_site_that_forwards(forw
     assert shift.before == {"us": percent}
 
 
+def test_a_clients_request_follows_the_public_route_of_a_gateway_that_has_one():
+    before = {"clients:us": {"us": 100}, "cluster:us": {"eu": 100}, "public:us": {"us": 100}}
+    after = before | {"clients:us": {"eu": 100}, "public:us": {"eu": 100}}
+    (shift,) = describe_move(before, after, ["us"], ["us"]).requests
+    assert (shift.sources, shift.before) == (("clients:us",), {"us": 100})
+
+
 @pytest.mark.parametrize(
     ("fault", "sites"), [("cut, cluster: us", {"us"}), ("cut, cluster: us, peer: eu", {"us", "eu"})]
 )
