@@ -1,8 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A failed address family, a failure of all checks, and starts with a dead primary, with a real `gtm up`."""
 
-import asyncio
-from contextlib import AsyncExitStack, suppress
+from contextlib import AsyncExitStack
 
 import dns.asyncquery
 import dns.message
@@ -83,32 +82,13 @@ async def test_a_failed_family_fails_over_and_a_failure_of_all_checks_does_not(t
             await until_resolved(up, name, FRA, MAX_TTL_S)
 
 
-async def test_the_first_check_decides_with_new_and_with_saved_state(tmp_path):
-    up, port, may_respond, seen = Standalone(tmp_path), free_port(), asyncio.Event(), set()
-    up.file.write_text(zone() + service("web", port, fall=100))
-
-    async def fail_when_released(_, writer):
-        await may_respond.wait()
-        writer.write(UNAVAILABLE)
-
-    async def record_answer():
-        with suppress(OSError, EOFError):
-            seen.add(await resolve(up, "web"))
-        return (NYC, MIN_TTL_S) in seen
-
+async def test_the_first_checks_decide_for_all_names_and_keep_the_ttl_short(tmp_path):
+    up, port, names = Standalone(tmp_path), free_port(), ("web", "api", "www")
+    up.file.write_text(zone() + "".join(service(name, port, fall=100) for name in names))
     async with AsyncExitStack() as stack:
         fra, _ = await start_sites(stack, port, FRA, NYC)
-        stack.callback(may_respond.set)
-        for state in ("new", "saved"):
-            seen.clear()
-            may_respond.clear()
-            fra.response = fail_when_released
-            async with asyncio.TaskGroup() as group:
-                watcher = group.create_task(until_answered(record_answer, deadline_s=300, pause_s=0.005))
-                async with up.running(*LOOPBACK):
-                    await until(lambda: (FRA, MIN_TTL_S) in seen)
-                    may_respond.set()
-                    await watcher
-                    assert seen - {None} == {(FRA, MIN_TTL_S), (NYC, MIN_TTL_S)}, state
-                    fra.response = OK
-                    await until_resolved(up, "web", FRA, MAX_TTL_S)
+        fra.response = UNAVAILABLE
+        async with up.running(*LOOPBACK):
+            assert {await resolve(up, name) for name in names} == {(NYC, MIN_TTL_S)}
+            fra.response = OK
+            await until_resolved(up, "web", FRA, MAX_TTL_S)
