@@ -21,6 +21,7 @@ from tests.simulation.generator import (
     generate_false_alarm,
     generate_panic,
     generate_recovery,
+    generate_with_several_checks,
     generate_with_site_orders,
 )
 from tests.simulation.properties import PROPERTIES, violations
@@ -144,6 +145,13 @@ def parse_options(arguments=None):
         action="store_const",
         const=generate_panic,
         help="generate only surges, broken checks and bad releases that hit most clusters",
+    )
+    parser.add_argument(
+        "--several-checks",
+        dest="generate",
+        action="store_const",
+        const=generate_with_several_checks,
+        help="generate only services with healthChecks",
     )
     parser.add_argument("--ingress", action="store_true", help="judge lost sites behind load balancers")
     parser.add_argument("--histories", action="store_true", help="judge ingresses that change and fail")

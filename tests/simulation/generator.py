@@ -121,6 +121,14 @@ def generate_with_site_orders(seed):
     )
 
 
+def generate_with_several_checks(seed):
+    """Return a fleet with targets, all of whose two or three health checks must pass."""
+    rng = random.Random(seed)
+    while (scenario := _scenario(rng, seed)).has_agents:
+        pass
+    return replace(scenario, checks=rng.randint(2, 3))
+
+
 def generate_recovery(seed):
     """Return one gray failure in two clusters, each with 20 requests/s and the lab's ramp."""
     rng = random.Random(seed)

@@ -6,8 +6,17 @@ from itertools import groupby
 import pytest
 
 from tests.simulation.fleet import Fleet
+from tests.simulation.generator import generate_with_several_checks
+from tests.simulation.properties import violations
+from tests.simulation.run import simulate
 from tests.simulation.scenario import Incident, Scenario, Site
 from tests.simulation.truth import conditions_at
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_generated_incidents_violate_no_invariant(seed):
+    scenario = generate_with_several_checks(seed)
+    assert violations(simulate(scenario)) == [], scenario.story()
 
 
 @pytest.mark.parametrize("mode", ["targets", "standalone"])

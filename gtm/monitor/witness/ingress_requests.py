@@ -53,7 +53,7 @@ class IngressRequests:
     def __init__(
         self,
         monitor: IngressMonitor,
-        scheduler: CheckScheduler[tuple[ServiceKey, str]],
+        scheduler: CheckScheduler[tuple[ServiceKey, str, str]],
         monotonic_s: Callable[[], float],
         evaluate: Callable[[], None],
         on_outcome: Callable[[CheckOutcomeLabel], None],

@@ -345,7 +345,7 @@ class WitnessLoop:
             key, vote = keys.target_votes(self._name, service), self._last_votes.get(service)
             self._encoded_votes.pop(key, None)
             self._oversized_services.discard(service)
-            if vote and (vote.targets or vote.errors or vote.hosts):
+            if vote and (vote.targets or vote.errors or vote.hosts or vote.checks):
                 if len(value := encode(vote)) <= _MAX_WRITE_BYTES:
                     self._encoded_votes[key] = value
                 else:

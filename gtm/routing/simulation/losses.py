@@ -10,6 +10,7 @@ from collections.abc import Collection
 
 from msgspec.structs import replace
 
+from gtm.model.document import GlobalServiceSpec
 from gtm.model.ids import ServiceKey
 from gtm.model.persistent_map import Map
 from gtm.model.plan import RoutingPlan, SourceKind
@@ -74,6 +75,19 @@ def after_loss(
     )
 
 
+def _dependent_targets(spec: GlobalServiceSpec, lost_clusters: Collection[str]) -> set[str]:
+    """Return the keys of the targets that fail because their checks go to these clusters' targets."""
+    targets = spec.targets or ()
+    surviving = {target.name for target in targets if target.cluster not in lost_clusters}
+    lost = {target.name for target in targets} - surviving
+    return {
+        target.key
+        for target in targets
+        if sum(each.address in lost for each in (target.checks or {}).values())
+        > spec.tolerated_check_failures
+    }
+
+
 def _fail_targets(world: World, fleet: FleetInputs, key: ServiceKey, lost_clusters: Collection[str]) -> World:
     """Record these clusters' targets as failed, with votes that agree."""
     if not any(target.cluster in lost_clusters for target in fleet.services[key].spec.targets or ()):
@@ -84,6 +98,13 @@ def _fail_targets(world: World, fleet: FleetInputs, key: ServiceKey, lost_cluste
         for name in lost_clusters
         if (targets := service.targets_of(name)) is not None
         for address in targets.all
+    ]
+    dependent = _dependent_targets(service.spec, lost_clusters)
+    failed += [
+        address
+        for destinations in service.destinations_by_cluster.values()
+        for address in destinations.all
+        if address.target_key in dependent
     ]
     results: dict[str, dict[str, AddressVote]] = {}
     for address in failed:

@@ -17,8 +17,9 @@ from gtm.model.document.drill_plan import HttpProvider
 from gtm.model.vote import AddressVote, CheckVotes, TargetVotes
 from gtm.routing.compute import compute_plan
 from gtm.routing.inputs.fleet import fleet_inputs_of
+from gtm.routing.simulation.losses import _fail_targets
 from gtm.routing.simulation.site_loss import assess_loss
-from tests.support.targets import FRA1, FRA2, NYC, checks_of, fleet, service
+from tests.support.targets import FRA1, FRA2, NYC, WEB, answers, checks_of, fleet, service
 
 DATABASE = "10.0.0.5"
 CHECKS = [{"name": "web", "path": "/healthz"}, {"name": "db", "protocol": "TCP", "port": 5432}]
@@ -126,6 +127,16 @@ def test_a_lost_site_is_not_detected_through_a_check_that_survives_it(fields, is
     world = fleet(several(**fields))
     verdict = assess_loss(fleet_inputs_of(world), compute_plan(world)[0], ["fra"])
     assert ["minimumChecks" in str(gap) for gap in verdict.undetected] == [True] * (not is_detected)
+
+
+def test_whatif_fails_a_target_whose_check_goes_to_the_lost_site():
+    targets = [
+        {"cluster": "fra", "address": FRA1},
+        {"cluster": "ams", "address": FRA2, **db_at(FRA1)},
+        {"cluster": "nyc", "address": NYC},
+    ]
+    world = fleet(several(targets=targets, routing={"order": ["fra", "ams", "nyc"]}))
+    assert list(answers(_fail_targets(world, fleet_inputs_of(world), WEB, ["fra"]))) == ["nyc"]
 
 
 def test_every_check_must_own_its_secrets():
