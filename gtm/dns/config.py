@@ -110,7 +110,8 @@ class ServerOptions(msgspec.Struct, frozen=True, kw_only=True):
 class WorkerOptions:
     """A worker's command line.
 
-    With `is_saved_table_stale`, it answers SERVFAIL until a table is published.
+    With `is_saved_table_stale`, it answers SERVFAIL until a table is published. With `holds_queries`, it
+    makes queries wait instead.
     """
 
     listen: tuple[HostAndPort, ...]
@@ -118,6 +119,7 @@ class WorkerOptions:
     worker_index: int
     is_saved_table_stale: bool
     server: ServerOptions = ServerOptions()
+    holds_queries: bool = False
     inherited_fds: tuple[int, ...] = ()
 
     @classmethod
@@ -129,6 +131,7 @@ class WorkerOptions:
         parser.add_argument("--slot", required=True, type=int)
         parser.add_argument("--options", default=ServerOptions(), type=ServerOptions.from_text)
         parser.add_argument("--stale", action="store_true")
+        parser.add_argument("--hold", action="store_true")
         parser.add_argument("--socket", action="append", default=[], type=int)
         arguments = parser.parse_args()
         return cls(
@@ -137,6 +140,7 @@ class WorkerOptions:
             worker_index=arguments.slot,
             is_saved_table_stale=arguments.stale,
             server=arguments.options,
+            holds_queries=arguments.hold,
             inherited_fds=tuple(arguments.socket),
         )
 

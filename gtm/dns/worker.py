@@ -29,6 +29,7 @@ from gtm.dns.ipc.state_dir import (
 )
 from gtm.dns.protocol.proxy_protocol import TrustedProxies
 from gtm.dns.serving.control_socket import ControlSocket
+from gtm.dns.serving.held_queries import HeldQueries
 from gtm.dns.serving.listening_sockets import ListeningSockets
 from gtm.dns.serving.served_table import ServedTable
 from gtm.dns.serving.udp_responder import UdpResponder
@@ -43,6 +44,8 @@ if TYPE_CHECKING:
 
 _SECRETS_RELOAD_INTERVAL_S = 2.0
 _BACKLOG = 128
+_MAX_HOLD_S = 30.0
+"""A node that is still not ready then responds SERVFAIL, so that resolvers stop waiting for it."""
 
 
 class WorkerEventLoop:
@@ -61,6 +64,7 @@ class WorkerEventLoop:
         )
         self._trusted_proxies = TrustedProxies(server.proxied.trusted)
         self._udp = UdpResponder(self._cache, self._rate_limited_responder, self._trusted_proxies)
+        self._udp.held = HeldQueries() if options.holds_queries else None
         self._poller = select.epoll()
         self._tcp = TcpConnections(self._poller, self._served.answer_tcp, server.tcp)
         self._certificate = (
@@ -117,13 +121,15 @@ class WorkerEventLoop:
         for tcp in self._sockets.at(addresses, socket.SOCK_STREAM):
             tcp.listen(_BACKLOG)
             self._listeners[tcp.fileno()] = tcp, certificate, trusted_proxies
-            self._poller.register(tcp.fileno(), select.EPOLLIN)
+            # While queries are held, connections wait in the backlog.
+            self._poller.register(tcp.fileno(), 0 if self._udp.held else select.EPOLLIN)
 
     def run(self) -> None:
         """Serve until stopped."""
         response_cache = self._cache
         tick_at = time.monotonic() + 1.0
         reload_secrets_at = tick_at
+        hold_until = tick_at + _MAX_HOLD_S
         while self._is_running:
             ready = self._poller.poll(1.0)
             response_cache.now = time.time()
@@ -137,6 +143,8 @@ class WorkerEventLoop:
             if now > tick_at:
                 tick_at = now + 1.0
                 self._tcp.expire(now)
+                if now > hold_until:
+                    self._stop_holding()
                 if now > reload_secrets_at:
                     reload_secrets_at = now + _SECRETS_RELOAD_INTERVAL_S
                     self._served.reload_secrets()
@@ -168,7 +176,11 @@ class WorkerEventLoop:
 
     def _execute(self, command: WorkerCommand, attached_fds: Sequence[int]) -> WorkerStatus:
         if command.op == "load":
-            self._served.load(attached_fds)
+            self._load(attached_fds)
+        elif command.op == "load_unchecked":
+            self._load_unchecked(attached_fds, command.names)
+        elif command.op == "stop_holding":
+            self._stop_holding()
         elif command.op == "serial":
             if command.serial != self._cache.table.serial:
                 self._served.install(self._cache.table.with_serial(command.serial))
@@ -181,6 +193,32 @@ class WorkerEventLoop:
         elif command.op == "quit":
             self._is_running = False
         return self._status()
+
+    def _load(self, table_fds: Sequence[int]) -> None:
+        if self._served.is_unchecked:  # it must not stay in use, even if the next table is unreadable
+            self._served.is_unchecked = False
+            self._served.install(self._cache.table.with_servfail())
+        self._served.load(table_fds)
+        if self._udp.held:
+            self._udp.stop_holding(self._udp.held)
+            for fd in self._listeners:
+                self._poller.modify(fd, select.EPOLLIN)
+
+    def _load_unchecked(self, table_fds: Sequence[int], unchecked_names: Sequence[bytes]) -> None:
+        """A worker that outlived its supervisor holds no queries, and keeps its answers."""
+        if self._udp.held:
+            self._udp.held.unchecked_names = frozenset(unchecked_names)
+            self._served.is_unchecked = True
+            self._served.load(table_fds)
+            self._udp.answer_unchecked(self._udp.held)
+        else:
+            for fd in table_fds:
+                os.close(fd)
+
+    def _stop_holding(self) -> None:
+        """Respond SERVFAIL to the held queries, and to all others until a table is loaded."""
+        if self._udp.held:
+            self._load(())
 
     def _counts(self) -> Counter[QueryLabels]:
         counts = Counter(dict(self._cache.counts()))
@@ -218,6 +256,7 @@ class WorkerEventLoop:
 
     def _close(self) -> None:
         """Answer pending queries, send TCP clients a keepalive timeout of 0 (RFC 7828), and close."""
+        self._stop_holding()
         self._stop_listening()
         self._cache.set_secrets(replace(self._cache.secrets, keepalive_s=0.0))
         if self._is_retiring:

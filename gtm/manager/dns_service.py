@@ -5,6 +5,7 @@ import time
 from collections.abc import Callable, Mapping
 from contextlib import AsyncExitStack
 
+import structlog
 from prometheus_client import CollectorRegistry
 
 from gtm.dns.geo.maxmind import GeographyCache
@@ -18,6 +19,8 @@ from gtm.model.process_alert import AlertKind, ProcessAlert
 from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.settings import witness_timing
 from gtm.runtime.sockets import is_missing_address
+
+_log = structlog.get_logger()
 
 
 class DnsService:
@@ -78,20 +81,24 @@ class DnsService:
         """Load the saved answers and check results, and save them when `stack` closes. Raises ConfigError."""
         stack.push_async_callback(self.pool.close)
         await self.pool.open()
-        self.pool.is_withholding |= not self.first_answers.restore()
+        if not self.first_answers.restore():
+            self.pool.hold_queries()
         stack.callback(self.first_answers.save)
+        for finding in self.missing_address_findings():
+            _log.warning("dns_address_missing", reason=finding)
 
-    def missing_address_alerts(self) -> list[str]:
+    def missing_address_findings(self) -> list[str]:
+        """These are no alerts, because a standby normally lacks its virtual address."""
         return [
             f"this machine does not have the DNS listen address {host}, so no queries arrive there. "
-            "It is served as soon as it appears; if it is mistyped, correct it"
+            "gtm serves it as soon as it appears. If it is not a virtual address, correct it"
             for host in self._hosts
             if is_missing_address(host)
         ]
 
     def faults(self) -> list[str]:
         """Return a message for each current failure to build, save or transfer the answers."""
-        errors = self.missing_address_alerts()
+        errors = []
         if self.answers.error:
             errors.append(f"DNS workers are serving an outdated answer table: {self.answers.error}")
         if self.pool.disk_error:

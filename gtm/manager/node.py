@@ -212,6 +212,8 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         findings = dict.fromkeys(
             [*self._audit.chain_errors, *(self._answers.findings if self._answers else ())]
         )
+        if self._dns:
+            findings |= dict.fromkeys(self._dns.missing_address_findings())
         if self._assignments:
             for _, lines in sorted(self._assignments.findings.items()):
                 findings |= dict.fromkeys(lines)
@@ -296,6 +298,7 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         if self._dns:
             yield from self._dns.answers.tasks()
             yield Task("first answers", partial(self._release_first_answers, self._dns), is_essential=True)
+            yield Task("saving check results", self._dns.first_answers.keep_saving)
         if self._assignments:
             yield Task("assignments", self._assignments.run, is_essential=True)
         if self._publication_checks:
@@ -341,7 +344,6 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         return [
             *self.supervisor.heartbeat_alerts(),
             *(self._geography.alerts() if self._geography else ()),
-            *(self._dns.missing_address_alerts() if self._dns else ()),
         ]
 
     def _follow_client_map(self, cycle: Cycle) -> None:

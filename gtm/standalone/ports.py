@@ -12,7 +12,7 @@ from pathlib import Path
 
 from gtm.manager.settings import StandaloneSettings
 from gtm.model.errors import ConfigError
-from gtm.runtime.sockets import allow_missing_address
+from gtm.runtime.sockets import allow_missing_address, is_missing_address
 from gtm.settings.address import ListenAddress
 from gtm.standalone.listeners import Listeners
 
@@ -37,6 +37,20 @@ def with_addresses(
         health = {"listen": _bind_http_address("health.listen", settings.health.listen, state_dir, listeners)}
         resolved["health"] = settings.health.model_copy(update=health)
     return settings.model_copy(update=resolved)
+
+
+def reject_move_to_missing_address(
+    addresses: Sequence[ListenAddress], served_sockets: Sequence[socket.socket]
+) -> None:
+    """Keep a mistyped address from ending DNS on a working one in a replacement. Raises ConfigError."""
+    served = {ip_address(sock.getsockname()[0]) for sock in served_sockets}
+    wanted = {ip_address(address.host) for address in addresses}
+    missing = sorted(str(host) for host in wanted - served if is_missing_address(str(host)))
+    dropped = sorted(str(host) for host in served - wanted if not is_missing_address(str(host)))
+    if missing and dropped:
+        cause = f"this machine does not have {', '.join(missing)}, and DNS would stop on {', '.join(dropped)}"
+        fix = "correct the address, or add it in one replacement and remove the old one in the next"
+        raise ConfigError([f"--listen: {cause}; {fix}"])
 
 
 def _choose_dns_addresses(

@@ -62,6 +62,7 @@ async def run_standalone(
             if predecessor:
                 check_file(resource_file)
                 await predecessor.ask_for_sockets()
+                ports.reject_move_to_missing_address(settings.dns.listen, predecessor.dns_sockets)
             listeners = stack.enter_context(closing(Listeners(predecessor.listeners if predecessor else ())))
             dns_ports = {sock.getsockname()[1] for sock in predecessor.dns_sockets} if predecessor else set()
             settings = ports.with_addresses(settings, state_dir, dns_ports, listeners)

@@ -18,7 +18,7 @@ from pathlib import Path
 import dns.asyncquery
 import uvloop
 
-from gtm.manager.outputs.first_answers import STOP_FILE
+from gtm.manager.outputs.saved_results import RESULTS_FILE
 from tests.benchmarks.failover_peers import CASES, Responder, Target, until_answer
 from tests.benchmarks.failover_servers import STANDBY, ZONE, Setup, start_gdnsd, start_gtm
 from tests.support.ports import free_port
@@ -39,8 +39,8 @@ async def reboot(directory, start, case, names):
         with start(setup):
             await until_answer(setup.dns_port, "www0", PRIMARY, 0.1)
         shutil.rmtree(directory / "zones", ignore_errors=True)
-        if (stop_file := directory / "state" / STOP_FILE).exists():
-            stop_file.write_text(json.dumps(json.loads(stop_file.read_text()) | {"boot_id": "earlier"}))
+        if (results := directory / "state" / RESULTS_FILE).exists():
+            results.write_text(json.dumps(json.loads(results.read_text()) | {"boot_id": "earlier"}))
         primary.fails_at = started_at = time.monotonic()
         stream = QueryStream(setup.dns_port, names, [dns.asyncquery.udp], timeout_s=2, host="www{}." + ZONE)
         with start(setup):

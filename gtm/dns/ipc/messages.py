@@ -27,6 +27,9 @@ class WorkerCommand(msgspec.Struct, frozen=True):
 
     `watch` replaces the removed `names` whose queries the worker counts. `share_poller` asks the worker to
     send its epoll descriptor over the attached socket, and `share_sockets` its listening sockets.
+
+    A worker that holds queries answers them at `load` or `stop_holding`. Until then, `load_unchecked` gives
+    it a table for static records and for the steered `names` that have no checks.
     """
 
     op: str

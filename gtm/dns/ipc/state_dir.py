@@ -23,6 +23,8 @@ from gtm.runtime.files.memory import memory_file
 
 TABLE_FILE = "table.bin"
 COOKIE_FILE = "cookie.key"
+SUPERVISED_FILE = "supervised"
+"""Its modification time is the uptime at which a worker got its supervisor's last command."""
 _SECRET_AGE_S = 86400.0
 _MEMORY_HEADER = struct.Struct("!I?16s")
 """The serial, `not_ready` and the digest. A table in memory has no checksum: with GeoIP data it takes
@@ -148,6 +150,27 @@ def load_tsig_keys(paths: Sequence[Path]) -> dict[bytes, TsigKey]:
         except OSError as error:
             raise ConfigError([f"{path}: {error.strerror}; check the path and its permissions"]) from error
     return keys_by_name(keys)
+
+
+def uptime_s() -> int:
+    """Return the time since the boot, including any time for which the machine was suspended."""
+    return int(time.clock_gettime(time.CLOCK_BOOTTIME))
+
+
+def mark_supervised(state_dir: Path, at_uptime_s: int) -> None:
+    """Tell the next supervisor when the previous one, which may have crashed, was last running."""
+    with contextlib.suppress(OSError):
+        (state_dir / SUPERVISED_FILE).touch()
+        os.utime(state_dir / SUPERVISED_FILE, (at_uptime_s, at_uptime_s))
+
+
+def take_supervised_uptime(state_dir: Path) -> float:
+    """Return and remove the time of `mark_supervised`, or 0."""
+    with contextlib.suppress(OSError):
+        at_uptime_s = (state_dir / SUPERVISED_FILE).stat().st_mtime
+        (state_dir / SUPERVISED_FILE).unlink()
+        return at_uptime_s
+    return 0.0
 
 
 def socket_path(state_dir: Path, worker_index: int) -> Path:

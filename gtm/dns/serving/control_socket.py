@@ -13,9 +13,11 @@ from gtm.dns.config import WorkerOptions
 from gtm.dns.ipc.messages import WorkerCommand, WorkerStatus
 from gtm.dns.ipc.state_dir import (
     bind_control,
+    mark_supervised,
     pid_path,
     read_worker_pid,
     socket_path,
+    uptime_s,
 )
 
 _COMMAND_DECODER = msgspec.json.Decoder(WorkerCommand)
@@ -35,6 +37,7 @@ class ControlSocket:
         self._execute = execute
         self._supervisors: dict[int, socket.socket] = {}
         self._activity_socket: socket.socket | None = None
+        self._last_command_at = 0
         self._listener = bind_control(options.state_dir, options.worker_index)
         poller.register(self._listener.fileno(), select.EPOLLIN)
 
@@ -64,6 +67,7 @@ class ControlSocket:
             message, attached_fds, _, _ = socket.recv_fds(sock, 65536, 1)
             if not message:
                 raise ConnectionResetError
+            self._last_command_at = uptime_s()
             status = self._execute(_COMMAND_DECODER.decode(message), attached_fds)
             sock.send(msgspec.json.encode(status))
         except BlockingIOError:
@@ -72,9 +76,16 @@ class ControlSocket:
             self._poller.unregister(fd)
             del self._supervisors[fd]
             sock.close()
+            self._mark_supervised()
+
+    def _mark_supervised(self) -> None:
+        if self._last_command_at:
+            mark_supervised(self._options.state_dir, self._last_command_at)
+            self._last_command_at = 0
 
     def close(self) -> None:
         """Close the sockets. Idempotent."""
+        self._mark_supervised()
         for sock in (*self._supervisors.values(), self._listener):
             sock.close()
         if self._activity_socket is not None:

@@ -34,6 +34,8 @@ class ServedTable:
         self._options = options
         self.table_error = ""
         self.secrets_error = ""
+        self.is_unchecked = False
+        """Whether the table predates the first health checks. Only UDP queries may then use it."""
         self.on_install: Callable[[AnswerTable, ResponderSettings], None] = lambda _table, _secrets: None
         server = options.server
         table = self._load_saved_table()
@@ -74,14 +76,15 @@ class ServedTable:
 
     def install(self, table: AnswerTable) -> None:
         """Switch to this table, and to a new signer if the hour has changed."""
-        self._journal.record_table(table)
+        checked_table = table.with_servfail() if self.is_unchecked else table
+        self._journal.record_table(checked_table)
         secrets = self.cache.secrets
         signer = self.signer_loader.signer(table, time.time()) if self.signer_loader is not None else None
         if signer is not secrets.signer:
             self.cache.set_secrets(replace(secrets, signer=signer), table)
         elif table is not self.cache.table:
             self.cache.set_table(table)
-        self.on_install(self.cache.table, self.cache.secrets)
+        self.on_install(checked_table, self.cache.secrets)
 
     def reload_secrets(self) -> None:
         """Reload cookie secrets and TSIG keys if their files changed. Keep the old ones on error."""

@@ -12,8 +12,9 @@ import socket
 import time
 from collections import defaultdict
 from collections.abc import Sequence
-from contextlib import ExitStack
+from contextlib import ExitStack, suppress
 from importlib.util import find_spec
+from itertools import accumulate
 from pathlib import Path
 from typing import IO, Self
 
@@ -49,6 +50,8 @@ _PUBLISH_TIMEOUT_S = 10.0
 _CONFIRMS_PER_MAX_AGE = 100
 """How often an unchanged table's timestamp is renewed within `max_state_age_s`. Each time is a disk write."""
 _RENEW_INTERVAL_S = 3600.0
+_MAX_NAME_BYTES = 32 * 1024
+"""The encoded names of one command must fit into a control message."""
 
 _log = structlog.get_logger()
 
@@ -77,9 +80,9 @@ class WorkerPool:
         self._state_dir = state_dir
         self._max_state_age_s = max_state_age_s
         self._options = options or ServerOptions()
-        self._is_too_old = self._has_workers = False
+        self._is_too_old = self._has_workers = self._holds_queries = False
         self.is_withholding = False
-        """Whether new workers answer SERVFAIL instead of serving the saved table."""
+        """Whether new workers hold queries or answer SERVFAIL, instead of serving the saved table."""
         self.keeps_workers = False
         """Whether `close` leaves the workers running, for another supervisor."""
         self._initial_table = initial_table
@@ -191,12 +194,40 @@ class WorkerPool:
             on_error.pop_all()
         return sockets
 
-    async def serve_saved_table(self) -> None:
-        """Stop withholding the saved table, unless it is older than `max_state_age_s`."""
+    def hold_queries(self) -> None:
+        """Withhold the saved table, and make queries wait for `publish`. Call this before `start_workers`."""
+        self.is_withholding = True
+        self._holds_queries = not self._is_too_old
+
+    async def publish_unchecked(self, table: AnswerTable, unchecked_names: Sequence[bytes]) -> None:
+        """Let workers that hold queries answer for static records and these steered names."""
+        sizes = accumulate(len(name) + 4 for name in unchecked_names)
+        count = sum(size <= _MAX_NAME_BYTES for size in sizes)  # the other names wait
         async with self._publish_lock:
-            if self.is_withholding and not self._is_too_old and self._published is not None:
+            if self.is_withholding and self._holds_queries:
+                self._share_table(table)
+                await self._tell_workers(
+                    WorkerCommand("load_unchecked", names=tuple(unchecked_names[:count]))
+                )
+
+    async def serve_saved_table(self) -> None:
+        """Stop withholding the saved table. If none is newer than `max_state_age_s`, answer SERVFAIL."""
+        async with self._publish_lock:
+            if not self.is_withholding:
+                return
+            self._holds_queries = False
+            if self._is_too_old or self._published is None:
+                await self._tell_workers(WorkerCommand("stop_holding"))
+            else:
+                self._share_table(self._published)
                 self.is_withholding = False
                 await self._sync_workers(self._published, has_table_changed=True)
+
+    async def _tell_workers(self, command: WorkerCommand) -> None:
+        """Supervision replaces a worker that does not respond."""
+        for slot in self._slots if self._has_workers else ():
+            with suppress(WorkerUnresponsive):
+                await slot.send_command(command, _PUBLISH_TIMEOUT_S)
 
     async def publish(self, table: AnswerTable, *, source_data_age_s: float = 0.0) -> None:
         """Send `table` to all workers, and wait until they report its digest.
@@ -339,7 +370,7 @@ class WorkerPool:
             arguments.append(f"--listen={address}:{port}")
         arguments.append(f"--options={self._options.to_text()}")
         if self.is_withholding:
-            arguments.append("--stale")
+            arguments += ["--stale", "--hold"] if self._holds_queries else ["--stale"]
         return arguments
 
     def _handle_status(self, worker_index: int, status: WorkerStatus) -> WorkerCommand | None:

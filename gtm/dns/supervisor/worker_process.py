@@ -176,7 +176,7 @@ class WorkerSlot:
         self, command: WorkerCommand, timeout_s: float, attached_fd: int | None = None
     ) -> WorkerStatus:
         loop = asyncio.get_running_loop()
-        if command.op == "load":
+        if command.op in ("load", "load_unchecked"):
             attached_fd = self.table_fd
         try:
             async with asyncio.timeout(timeout_s):

@@ -24,6 +24,9 @@ _PEER_FORMATS = {socket.AF_INET: "4x4s8x", socket.AF_INET6: "8x16s4x"}
 _PKTINFO_BYTES = {socket.AF_INET: 12, socket.AF_INET6: 20}
 _INT_BYTES = ctypes.sizeof(ctypes.c_uint)
 
+ReturnPath = tuple[bytes, ...]
+"""A datagram's source address, and its packet info if the socket has a wildcard address."""
+
 _libc = ctypes.CDLL(None)
 _recvmmsg, _sendmmsg = _libc.recvmmsg, _libc.sendmmsg
 
@@ -63,6 +66,11 @@ def _allocate(size: int) -> mmap.mmap:
 def _column(buffer: mmap.mmap, offset: int, row_bytes: int) -> memoryview:
     """Return a view of the 32-bit field at `offset` in each row."""
     return memoryview(buffer).cast("I")[offset // _INT_BYTES :: row_bytes // _INT_BYTES]
+
+
+def _row(buffer: mmap.mmap, index: int) -> slice:
+    row_bytes = len(buffer) // BATCH_SIZE
+    return slice(index * row_bytes, (index + 1) * row_bytes)
 
 
 class MessageArray:
@@ -125,6 +133,7 @@ class BatchSocket:
         self._interface_columns: tuple[memoryview, memoryview] | None = None
         is_wildcard = ip_address(sock.getsockname()[0]).is_unspecified
         controls = self._enable_packet_info() if is_wildcard else None
+        self._path_buffers = (self._peers,) if controls is None else (self._peers, controls)
         self._incoming = MessageArray(BATCH_SIZE, self._data, self._peers, controls)
         self._outgoing = MessageArray(BATCH_SIZE, self._data, self._peers, controls)
 
@@ -156,6 +165,17 @@ class BatchSocket:
         sizes = self._incoming.sizes
         datagrams = [data[(offset := _OFFSETS[index]) : offset + sizes[index]] for index in range(count)]
         return datagrams, self._peer_readers[count].unpack_from(self._peers)
+
+    def return_path(self, index: int) -> ReturnPath:
+        """Return what `reply_later` needs to answer this datagram of the last `receive`."""
+        return tuple(buffer[_row(buffer, index)] for buffer in self._path_buffers)
+
+    def reply_later(self, paths: Sequence[ReturnPath], responses: Sequence[bytes]) -> int:
+        """Like `reply`, for up to `BATCH_SIZE` datagrams of any earlier `receive`."""
+        for index, path in enumerate(paths):
+            for buffer, part in zip(self._path_buffers, path, strict=True):
+                buffer[_row(buffer, index)] = part
+        return self.reply(responses)
 
     def reply(self, responses: Sequence[bytes]) -> int:
         """Send a response to each datagram of the last `receive`, except where the response is empty.

@@ -100,7 +100,10 @@ class AnswerOutput:
         self._inherited_geography: Geography | None = None
         self._has_served_first_read = False
         self.is_held = False
-        """While this is set, no table is compiled or published."""
+        """While this is set, only answers that depend on no health check are published."""
+        self._should_publish_unchecked = False
+        self.published = asyncio.Event()
+        """Set when the workers get different answers."""
         self.geography_error = ""
         """The error from reading the client map's GeoIP file, or empty."""
         self.digest = ""
@@ -153,6 +156,11 @@ class AnswerOutput:
         if self._geography is None:
             effect = f"clients that match no prefix count as {spec.fallback_locality}"
         return (f"ClientMap: {spec.maxmind} has not been read yet, so {effect}, with the short TTL",)
+
+    def publish_unchecked(self) -> None:
+        """Publish the answers that need not wait for `release`. The latest cycle must have the resources."""
+        self._should_publish_unchecked = self._pool.is_withholding
+        self._wake.set()
 
     def release(self) -> None:
         """Publish the latest cycle, and all that follow."""
@@ -219,7 +227,10 @@ class AnswerOutput:
         while True:
             await wait_for_event(self._wake, pause_s)
             self._wake.clear()
-            if self._cycle is None or self.is_held:
+            if self._cycle is None:
+                continue
+            if self.is_held:
+                await self._publish_unchecked(self._cycle)
                 continue
             with log_and_suppress("answer_table_not_published") as outcome:
                 await self._compile_and_publish(self._cycle)
@@ -232,6 +243,15 @@ class AnswerOutput:
                 backoff.reset()
                 pause_s = REFRESH_INTERVAL_S
                 self._is_idle = not self._wake.is_set()
+
+    async def _publish_unchecked(self, cycle: Cycle) -> None:
+        if not self._should_publish_unchecked:
+            return
+        self._should_publish_unchecked = False
+        with log_and_suppress("answer_table_not_published"):
+            compile_cycle = partial(self._compile, cycle, self._aliases.addresses, NO_FAILURES)
+            table = await self._offloader.run(compile_cycle, may_run_inline=False)
+            await self._pool.publish_unchecked(table, _unchecked_names(cycle.world, table))
 
     async def _compile_and_publish(self, cycle: Cycle) -> None:
         table = self._table
@@ -257,6 +277,8 @@ class AnswerOutput:
         await self._pool.publish(served_table, source_data_age_s=self._state_age_s())
         if self._secondaries:
             self._secondaries.on_table_published(served_table, self._zones)
+        if self.published_digest != table.digest:
+            self.published.set()
         self.published_digest = table.digest
         self._has_served_first_read |= not is_first_read_pending
         if self._local_answers:
@@ -346,6 +368,19 @@ class AnswerOutput:
         if self._background is None or not self._background.is_first_read_pending:
             self._inherited_geography = None
         return self._inherited_geography
+
+
+def _unchecked_names(world: World, table: AnswerTable) -> list[bytes]:
+    """Return the steered names of the services whose answers no health check can change."""
+    names_by_service = table.inputs.layout.names_by_service if table.inputs and table.inputs.layout else {}
+    return [
+        name
+        for key, service in world.global_services().items()
+        if not (service.spec.has_checks or service.spec.group)
+        and service.spec.targets
+        and all(target.address and target.is_ip for target in service.spec.targets)
+        for name in names_by_service.get(str(key), ())
+    ]
 
 
 def _without_sub_areas(names: tuple[str, ...]) -> set[str]:

@@ -2,12 +2,12 @@
 """Decides when a starting DNS node or `gtm up` may answer.
 
 Invariant: no answer comes from a plan that lacks the resources, or a recent check of each address. Until
-there is such a plan, the workers serve the saved table if it is recent, and otherwise SERVFAIL.
+there is such a plan, the workers serve the saved table if it is recent, and otherwise hold the queries
+that depend on a check.
 """
 
 import asyncio
-import time
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from pathlib import Path
 
@@ -16,37 +16,26 @@ import msgspec
 from gtm.dns.supervisor.pool import WorkerPool
 from gtm.health.target_quorum import with_provisional_passes
 from gtm.manager.outputs.dns import AnswerOutput
+from gtm.manager.outputs.saved_results import SAVE_INTERVAL_S, SavedResults
 from gtm.model.ids import ServiceKey
 from gtm.model.vote import TargetVotes
 from gtm.model.world import World
 from gtm.monitor.witness.loop import WitnessLoop
-from gtm.runtime.files.atomic import replacing
 from gtm.runtime.retry import Backoff
-from gtm.runtime.waiting import cancel_and_wait
+from gtm.runtime.waiting import cancel_and_wait, until_tick_s, wait_for_event
 
-RECENT_S = 10.0
-"""How long after a stop its check results still count. This covers a restart."""
-STOP_FILE = "last-stop.json"
 _PLAN_TIMEOUT_S = 10.0
-_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-
-
-class _Stop(msgspec.Struct, frozen=True):
-    """The check results at a stop. The wall clock may be wrong after a boot, so it dates nothing here."""
-
-    boot_id: str
-    uptime_s: float
-    votes: dict[str, TargetVotes]
+_MIN_SAVE_INTERVAL_S = 1.0
 
 
 class FirstAnswers:
-    """Holds back `answers` at the start, and saves the check results at a stop for the next start."""
+    """Holds back `answers` at the start, and saves the check results for the next start."""
 
     def __init__(
         self, node_name: str, state_dir: Path, witness: WitnessLoop, pool: WorkerPool, answers: AnswerOutput
     ) -> None:
         self._name = node_name
-        self._path = state_dir / STOP_FILE
+        self._saved_results = SavedResults(state_dir)
         self._witness = witness
         self._pool = pool
         self._answers = answers
@@ -54,8 +43,8 @@ class FirstAnswers:
         answers.is_held = True
 
     def restore(self) -> bool:
-        """Give the checker the results of the last stop, if they are recent. Return whether they are."""
-        votes = take_recent_votes(self._path)
+        """Give the checker the saved results, if they are recent. Return whether they are."""
+        votes = self._saved_results.take_recent()
         if votes is not None:
             self._witness.checker.saved_votes = votes
             self._has_saved_votes = True
@@ -79,7 +68,17 @@ class FirstAnswers:
     def save(self) -> None:
         """Save the results at a stop. Without them, the next start waits for its first checks."""
         if not self._answers.is_held:
-            save_votes(self._path, self._witness.checker.votes_to_save())
+            self._saved_results.save_at_stop(self._witness.checker.votes_to_save())
+
+    async def keep_saving(self) -> None:
+        """Keep the saved results as new as the answers, in case this process crashes."""
+        while True:
+            has_published = await wait_for_event(self._answers.published, until_tick_s(SAVE_INTERVAL_S))
+            self._answers.published.clear()
+            if not self._answers.is_held:
+                await self._saved_results.save(self._witness.checker.votes_to_save())
+            if has_published:
+                await asyncio.sleep(_MIN_SAVE_INTERVAL_S)
 
     async def run(
         self,
@@ -92,6 +91,7 @@ class FirstAnswers:
         fallback = asyncio.create_task(self._serve_saved_if(cannot_plan))
         try:
             await until_loaded()
+            self._answers.publish_unchecked()
             await self._witness.checker.wait_for_first_checks()
             with suppress(TimeoutError):
                 async with asyncio.timeout(_PLAN_TIMEOUT_S):
@@ -125,32 +125,6 @@ class FirstAnswers:
                 await self._pool.serve_saved_table()
                 return
             await backoff.wait()
-
-
-def save_votes(path: Path, votes: Mapping[ServiceKey, TargetVotes]) -> None:
-    """Save the votes with the time of the stop. Errors are ignored, because the next start then checks."""
-    with suppress(OSError), replacing(path, f"{path.stem}.new") as temporary:
-        stop = _Stop(_BOOT_ID.read_text(), _uptime_s(), {str(key): vote for key, vote in votes.items()})
-        temporary.write_bytes(msgspec.json.encode(stop))
-
-
-def take_recent_votes(path: Path) -> dict[ServiceKey, TargetVotes] | None:
-    """Return the votes if they were saved in this boot, at most `RECENT_S` ago.
-
-    The file is removed, because the next results outdate it even if this process then crashes.
-    """
-    with suppress(OSError, ValueError, msgspec.DecodeError):
-        content = path.read_bytes()
-        path.unlink()
-        stop = msgspec.json.decode(content, type=_Stop)
-        if stop.boot_id == _BOOT_ID.read_text() and 0 <= _uptime_s() - stop.uptime_s <= RECENT_S:
-            return {ServiceKey.parse(key): vote for key, vote in stop.votes.items()}
-    return None
-
-
-def _uptime_s() -> float:
-    """Return the time since the boot, including any time for which the machine was suspended."""
-    return time.clock_gettime(time.CLOCK_BOOTTIME)
 
 
 def _vote_of(world: World, service: ServiceKey, witness_name: str) -> TargetVotes | None:

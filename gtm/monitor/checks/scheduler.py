@@ -25,8 +25,8 @@ _log = structlog.get_logger()
 _LOG_EVERY_S = 60.0
 _DOUBT_S = 600.0
 """A doubtful pass counts for this long, so that a page that is cached only sometimes proves nothing."""
-_MAX_CONFIRMATION_WAIT_S = 12.0
-"""A starting node answers nothing while it waits, so a long interval must not keep it waiting."""
+_MAX_EXTRA_WAIT_S = 12.0
+"""Queries wait as long as a starting node does, so a long interval must not keep it waiting."""
 
 
 @dataclass(slots=True)
@@ -201,10 +201,10 @@ class CheckScheduler(Generic[Key]):
                 ):
                     continue
                 shared = self._shared_checks.get(target.addresses[address]) if target.addresses else None
-                if shared and shared.awaits_confirmation:
-                    yield check.timeout + min(2 * check.interval + check.timeout, _MAX_CONFIRMATION_WAIT_S)
-                else:
-                    yield check.timeout
+                # First checks are spread over up to one interval, and each needs its whole timeout.
+                is_confirming = shared and shared.awaits_confirmation
+                starts_within_s = 2 * check.interval + check.timeout if is_confirming else check.interval
+                yield check.timeout + min(starts_within_s, _MAX_EXTRA_WAIT_S)
 
     def _set_addresses(self, key: Key, health_by_address: Mapping[str, AddressHealth]) -> None:
         """Switch to these addresses. Those that are new start from the given health."""

@@ -189,7 +189,7 @@ class TargetChecker:
         return {key: vote.with_results(partial(with_streak, key)) for key, vote in self.votes().items()}
 
     async def wait_for_first_checks(self) -> None:
-        """Wait until each checked address has a result, for at most its timeout. `run` must be running."""
+        """Wait until each checked address has a result, or should have one. `run` must be running."""
         loop, started_at = asyncio.get_running_loop(), None
         while True:
             if started_at is None and self.is_up_to_date:

@@ -9,7 +9,7 @@ import dns.exception
 import pytest
 from aiohttp import web
 
-from gtm.manager.outputs.first_answers import STOP_FILE
+from gtm.manager.outputs.saved_results import RESULTS_FILE
 from gtm.model.document import GlobalService, Witness
 from gtm.model.ids import DocumentKey
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
@@ -260,7 +260,7 @@ async def test_no_answer_after_a_reboot_names_a_site_that_died_meanwhile(stage: 
     node = dns_node(stage, "m1")
     async with run(node):
         await answers(stage, node, EU)
-    (node.state / STOP_FILE).unlink()
+    (node.state / RESULTS_FILE).unlink()
     eu.down = True
     if not has_etcd:
         await stage.etcd.members[0].kill()

@@ -3,15 +3,18 @@
 
 import asyncio
 import itertools
-import json
+import os
+import re
 import signal
 import sys
+from contextlib import AsyncExitStack
 
 import dns.asyncquery
 import dns.message
 import pytest
 
-from gtm.manager.outputs.first_answers import STOP_FILE
+from gtm.dns.ipc.state_dir import SUPERVISED_FILE
+from gtm.manager.outputs.saved_results import RESULTS_FILE
 from tests.support import network
 from tests.support.query_stream import PRIMARY, STANDBY, UNAVAILABLE, WWW, QueryStream, node_with_sites
 from tests.support.standalone import Standalone, zone
@@ -19,19 +22,24 @@ from tests.support.waiting import until, until_answered
 
 pytestmark = pytest.mark.integration
 
-_RARE_CHECKS = "interval: 60s, timeout: 30s, fall: 3, rise: 1"
+RARE_CHECKS = "interval: 60s, timeout: 30s, fall: 3, rise: 1"
 _WITHOUT_AGE_LIMIT = """\
 import runpy
-from gtm.manager.outputs import first_answers
-first_answers.RECENT_S = 3600
+from gtm.manager.outputs import saved_results
+saved_results.RECENT_S = 3600
 runpy.run_module("gtm.cli.app", run_name="__main__")
 """
 """Runs gtm so that a restart counts as recent on the slowest machine."""
 
 
-def change_last_stop(up, **fields):
-    path = up.state / STOP_FILE
-    path.write_text(json.dumps(json.loads(path.read_text()) | fields))
+_UNCHECKED = """\
+apiVersion: gtm.internal/v1alpha1
+kind: GlobalService
+metadata: {namespace: shop, name: plain}
+spec:
+  hosts: [plain.shop.test]
+  targets: [{cluster: standby, address: 127.0.32.1}]
+"""
 
 
 async def outcomes_of_start(up, until_true=lambda: True):
@@ -42,49 +50,55 @@ async def outcomes_of_start(up, until_true=lambda: True):
     return set(stream.outcomes) - {"lost"}
 
 
-async def test_no_answer_of_a_first_start_names_a_primary_that_is_down(tmp_path):
-    async with node_with_sites(tmp_path, check=_RARE_CHECKS) as (up, sites):
-        sites[PRIMARY].response = UNAVAILABLE
-        assert await outcomes_of_start(up) - {"SERVFAIL"} == {STANDBY}
+async def test_a_first_start_holds_only_checked_names_and_never_names_a_dead_primary(tmp_path):
+    async with node_with_sites(tmp_path, check=RARE_CHECKS) as (up, _), AsyncExitStack() as stack:
+        up.file.write_text(up.file.read_text() + _UNCHECKED)
+        up.words[up.words.index("--listen") + 1] = f"0.0.0.0:{up.port}"
+        checks, port = [], int(re.search(r"port: (\d+)", up.file.read_text())[1])
+        up.file.write_text(up.file.read_text().replace(PRIMARY, "127.0.33.1"))
+        may_respond = asyncio.Event()
 
+        async def respond_late(reader, writer):
+            checks.append(await reader.read(4096))
+            await may_respond.wait()
+            writer.write(UNAVAILABLE)
+            writer.close()
 
-@pytest.mark.parametrize("last_stop", [{"boot_id": "another boot"}, {"uptime_s": 0}, None])
-async def test_no_answer_names_a_primary_that_died_while_the_node_was_down(tmp_path, last_stop):
-    async with node_with_sites(tmp_path, check=_RARE_CHECKS) as (up, sites):
+        await stack.enter_async_context(await asyncio.start_server(respond_late, "127.0.33.1", port))
+
+        async def ask(name, transport=dns.asyncquery.udp):
+            reply = await transport(dns.message.make_query(name, "A"), "127.0.0.2", timeout=60, port=up.port)
+            return [rdata.address for rrset in reply.answer for rdata in rrset]
+
+        async def ask_during_the_first_check():
+            await until(lambda: checks)
+            held = asyncio.gather(ask(WWW), ask(WWW.upper()), ask(WWW, dns.asyncquery.tcp))
+            early = [await ask(f"{name}.shop.test") for name in ("ns1", "plain")]
+            was_held = not held.done()
+            may_respond.set()
+            return early, was_held, await held
+
+        asking = asyncio.create_task(ask_during_the_first_check())
         async with up.running():
-            assert await up.answer(WWW) == [PRIMARY]
-            if last_stop is None:
-                await up.stop(signal.SIGKILL)
-        if last_stop:
-            change_last_stop(up, **last_stop)
-        sites[PRIMARY].response = UNAVAILABLE
-        up.file.write_text("kind: [")
-        assert await outcomes_of_start(up) - {"SERVFAIL"} == {STANDBY}
+            assert await asking == ([["127.0.0.1"], [STANDBY]], True, [[STANDBY]] * 3)
 
 
-async def test_failed_checks_after_a_handover_count_toward_fall(tmp_path):
-    """Each process checks once, so the third failure is the first one that may move a name."""
-    async with node_with_sites(tmp_path, names=1, check=_RARE_CHECKS) as (up, sites), up.running():
-        primary = sites[PRIMARY]
-        primary.response = UNAVAILABLE
-        async with QueryStream(up.port, 1).running() as stream:
-            for count in (2, 3):
-                await up.replace()
-                await until(lambda count=count: len(primary.requests) == count)
-                await stream.some_more()
-        assert set(stream.outcomes) == {PRIMARY}
-        await up.replace()
-        await up.until_answer(WWW, STANDBY)
-
-
-async def test_a_restart_answers_at_once_and_one_failed_check_moves_no_name(tmp_path):
-    async with node_with_sites(tmp_path, check=_RARE_CHECKS) as (up, sites):
+async def restart_and_fail_one_check(tmp_path, stop):
+    """Return what clients get from the restart on."""
+    async with node_with_sites(tmp_path, check=RARE_CHECKS) as (up, sites):
         up.program = (sys.executable, "-c", _WITHOUT_AGE_LIMIT)
         async with up.running():
-            pass
+            await until((up.state / RESULTS_FILE).exists)
+            os.utime(up.state / RESULTS_FILE, (-7200, -7200))  # the results have not changed for long
+            await up.stop(stop)
+            await until((up.state / "dns" / SUPERVISED_FILE).exists)
         sites[PRIMARY].response = UNAVAILABLE
         requests = sites[PRIMARY].requests = []
-        assert await outcomes_of_start(up, lambda: requests) == {PRIMARY}
+        return await outcomes_of_start(up, lambda: requests)
+
+
+async def test_a_restart_after_a_crash_answers_at_once_and_one_failed_check_moves_no_name(tmp_path):
+    assert await restart_and_fail_one_check(tmp_path, signal.SIGKILL) == {PRIMARY}
 
 
 @pytest.mark.skipif(bool(network.SKIP_REASON), reason=network.SKIP_REASON)
@@ -106,7 +120,8 @@ async def test_a_missing_listen_address_is_reported_and_served_once_it_appears(t
 
         async with up.running("--listen", f"{hosts[0]}:{up.port}", "--listen", f"[{hosts[1]}]:{up.port}"):
             assert await up.answer("ns1.shop.test") == ["127.0.0.1"]
-            assert await status() == (1, [*hosts])
+            assert await status() == (0, [*hosts])
+            assert f"{hosts[0]}:{up.port} (not on this machine yet)" in up.log.read_text()
             for host in hosts:
                 add = await asyncio.create_subprocess_exec("ip", "address", "add", host, "dev", "lo")
                 assert await add.wait() == 0

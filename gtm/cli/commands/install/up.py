@@ -17,6 +17,7 @@ from gtm.cli.commands.install.init import DEFAULT_FILE
 from gtm.cli.output import EXIT_USAGE, emit, sync_command
 from gtm.manager.settings import StandaloneSettings
 from gtm.model.world import World
+from gtm.runtime.sockets import is_missing_address
 from gtm.runtime.telemetry.log import configure_daemon_logging
 from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
 from gtm.settings.address import ListenAddress
@@ -134,7 +135,9 @@ def _detach() -> Callable[[], None]:
 
 def _print_addresses(instance: StandaloneInstance, world: World) -> None:
     """Only a terminal gets the token, because other users may be able to read a log."""
-    server = ListenAddress(instance.dns[0])
+    missing = [address for address in instance.dns if is_missing_address(ListenAddress(address).host)]
+    server = ListenAddress(min(instance.dns, key=missing.__contains__))
+    addresses = (f"{each} (not on this machine yet)" if each in missing else each for each in instance.dns)
     hosts = (host for service in world.global_services().values() for host in service.spec.hosts)
     zones = (f"{zone.spec.origin} SOA" for zone in world.dns_zones())
     question = next(hosts, "").replace("*", "www") or next(zones, "")
@@ -144,7 +147,7 @@ def _print_addresses(instance: StandaloneInstance, world: World) -> None:
     login = f"#token={instance.token}" if sys.stdout.isatty() else f"  (token: {instance.state_dir}/{TOKEN})"
     emit(
         f"gtm is serving {instance.file}\n"
-        f"  DNS        {', '.join(instance.dns)}\n"
+        f"  DNS        {', '.join(addresses)}\n"
         f"  Dashboard  http://{instance.api}/{login}\n"
         f"  State      {instance.state_dir}\n"
         f"  Try        {first_step}\n"

@@ -216,6 +216,17 @@ async def test_a_start_waits_until_the_names_that_respond_503_have_left(sites, c
 
 
 @in_virtual_time
+async def test_a_start_waits_for_the_timeouts_of_first_checks_that_start_late(sites):
+    addresses = [f"10.0.{number // 200}.{number % 200 + 1}" for number in range(400)]
+    sites.server_handshake_s.update(dict.fromkeys(addresses, math.inf))
+    async with sites.checked(names(1, addresses, **HTTPS)) as scheduler:
+        started_at = now()
+        while now() - started_at < max(scheduler.first_check_timeouts(), default=0):
+            await pass_virtual_time(0.05)
+        assert len(sites.failed_at) == len(addresses)
+
+
+@in_virtual_time
 async def test_late_checks_of_a_failing_site_go_first_but_leave_a_quarter_to_the_others(sites):
     targets, sites.client_handshake_s = names(400, **HTTPS), 0.015  # a round takes 18 s
     async with sites.checked(targets):

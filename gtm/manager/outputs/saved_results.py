@@ -1,0 +1,76 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The file from which a restart, also after a crash, gets the results of the health checks.
+
+The wall clock may be wrong after a boot, so the file names its boot, and its modification time is the uptime
+of the write. It is written only when the results change. After a crash, the DNS workers tell until when the
+process ran.
+"""
+
+import asyncio
+import os
+from collections.abc import Mapping
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
+from pathlib import Path
+
+import msgspec
+
+from gtm.dns.ipc.state_dir import take_supervised_uptime, uptime_s
+from gtm.model.ids import ServiceKey
+from gtm.model.vote import TargetVotes
+from gtm.runtime.files.atomic import replacing
+
+RESULTS_FILE = "last-results.json"
+RECENT_S = 10.0
+"""How long saved results still count. This covers a restart."""
+SAVE_INTERVAL_S = 5.0
+_BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+
+Votes = Mapping[ServiceKey, TargetVotes]
+
+
+class _Results(msgspec.Struct, frozen=True):
+    boot_id: str
+    votes: dict[str, TargetVotes]
+
+
+class SavedResults:
+    """After a write error, the next start waits for its first checks."""
+
+    def __init__(self, state_dir: Path) -> None:
+        self._path = state_dir / RESULTS_FILE
+        self._workers_dir = state_dir / "dns"
+        self._saved: Votes | None = None
+        self._thread = ThreadPoolExecutor(1, "check-results")  # keeps the writes in order
+
+    def take_recent(self) -> dict[ServiceKey, TargetVotes] | None:
+        """Return the votes if they were current in this boot, at most `RECENT_S` ago. Removes the file."""
+        running_at = take_supervised_uptime(self._workers_dir)
+        with suppress(OSError, ValueError, msgspec.DecodeError):
+            age_s, content = uptime_s() - max(running_at, self._path.stat().st_mtime), self._path.read_bytes()
+            self._path.unlink()
+            results = msgspec.json.decode(content, type=_Results)
+            if results.boot_id == _BOOT_ID.read_text() and 0 <= age_s <= RECENT_S:
+                return {ServiceKey.parse(key): vote for key, vote in results.votes.items()}
+        return None
+
+    async def save(self, votes: Votes) -> None:
+        """Save the votes if they have changed. A hung disk does not block the event loop."""
+        if votes != self._saved:
+            await asyncio.wrap_future(self._thread.submit(self._write, votes, uptime_s()))
+
+    def save_at_stop(self, votes: Votes) -> None:
+        self._thread.submit(self._write, votes, uptime_s()).result()
+
+    def _write(self, votes: Votes, at_uptime_s: int) -> None:
+        self._saved = None
+        try:
+            results = _Results(_BOOT_ID.read_text(), {str(key): vote for key, vote in votes.items()})
+            with replacing(self._path, f"{self._path.stem}.new") as temporary:
+                temporary.write_bytes(msgspec.json.encode(results))
+                os.utime(temporary, (at_uptime_s, at_uptime_s))
+        except OSError:
+            with suppress(OSError):
+                self._path.unlink()  # outdated results must not count as recent
+        else:
+            self._saved = votes
