@@ -19,8 +19,6 @@ class History(NamedTuple):
 
     def at(self, path: str) -> "History":
         """Of another path, only the fact that the host has responded carries over."""
-        if path == self.path:
-            return self
         return self._replace(path=path, best=self.best and Grade.ERROR)
 
 

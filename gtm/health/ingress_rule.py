@@ -268,7 +268,10 @@ def _can_be_waived(port: int, here: HostAtAddress, places: Sequence[HostAtAddres
 
 
 def _is_down(port: int, here: HostAtAddress, places: Sequence[HostAtAddress], *, was_down: bool) -> bool:
-    """A change everywhere is confirmed at one address first, so a host waits while the others follow."""
+    """A change everywhere is confirmed at one address first, so a host waits while the others follow.
+
+    A cache sends `Age` only with some responses, so a cached 2xx elsewhere does not bring a host back.
+    """
     result = here.ports[port]
     if result.trend is Trend.RECOVERING and not was_down:
         return False
@@ -277,7 +280,7 @@ def _is_down(port: int, here: HostAtAddress, places: Sequence[HostAtAddress], *,
         for other in places
         if result.is_error and other.host.cluster != here.host.cluster and not other.is_silent
         for each in other.ports.values()
-        if each.reply.is_up
+        if each.reply.is_up or (was_down and each.reply.grade is Grade.SUCCESS)
     ]
     if result.has_fallen(is_silent=here.is_silent):
         if not _can_be_waived(port, here, places):

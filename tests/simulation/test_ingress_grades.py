@@ -14,7 +14,7 @@ from gtm.model.report import ClusterProfile
 from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER
 from gtm.routing.simulation.site_loss import assess_loss
 from gtm.store import keys
-from tests.simulation.ingress_fleet import CERTIFICATE_REQUIRED, IngressFleet, Response
+from tests.simulation.ingress_fleet import CERTIFICATE_REQUIRED, REFUSED, IngressFleet, Response
 from tests.support.ingress_records import balancer
 
 THREE, CLUSTERS = ["shop/a", "shop/b", "shop/c"], ("eu", "us", "ap")
@@ -229,3 +229,46 @@ def test_without_etcd_only_a_new_redirect_counts_as_a_sorry_page(earlier_s, rest
     fleet.change(etcd_up=False)
     fleet.run(20)
     assert fleet.served_by("eu", node="dns-us") == THREE[:1] * stays
+
+
+def test_the_incident_follows_a_failure_that_changes():
+    fleet = IngressFleet(THREE)
+    for response in (REFUSED, "HTTP 404"):
+        fleet.errors["eu"] = response
+        fleet.run(25)
+        assert f"{SHOP_A}: {response}" in incidents(fleet)["cluster-out"].summary
+
+
+def stays_away(fleet, seconds):
+    return all(fleet.run(1) or not fleet.served_by("eu") for _ in range(seconds))
+
+
+def test_a_host_that_gives_404_does_not_return_when_the_other_cluster_responds_from_its_cache():
+    fleet = IngressFleet(THREE[:1], ("eu", "us"))
+    fleet.errors["eu"] = "HTTP 404"
+    fleet.run(25)
+    fleet.errors["us"] = Response(200, {"Age": "3"})
+    assert stays_away(fleet, 90)
+
+
+@pytest.mark.parametrize("response", ["HTTP 404", EXPIRED])
+def test_a_host_that_is_down_returns_for_a_better_reply_and_not_for_a_new_path(response):
+    fleet = IngressFleet(THREE[:1])
+    fleet.errors["eu"] = response
+    fleet.run(25)
+    fleet.export("shop/a", path="/v2")
+    fleet.run(5)
+    fleet.processes.clear()
+    assert stays_away(fleet, 90)
+    fleet.errors["eu"] = "HTTP 302"
+    fleet.run(90)
+    fleet.errors["eu"] = "HTTP 404"
+    assert nothing_moves(fleet, 25), "the new path has never given 2xx"
+
+
+def test_a_host_that_gets_tls_does_not_leave_for_an_old_error_on_port_443():
+    fleet = IngressFleet(THREE[:1], port=80, errors={("eu", 443): "HTTP 503"})
+    fleet.errors.clear()
+    fleet._port = 443
+    fleet.export("shop/a")
+    assert nothing_moves(fleet, 20)

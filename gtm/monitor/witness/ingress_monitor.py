@@ -314,7 +314,7 @@ class IngressMonitor:
         self._passes_until |= {(service, address): now_s + 2 * self._lifetime_s for service in votes}
 
     def _failing_votes(self) -> dict[_ServiceAndAddress, AddressVote]:
-        """A vote keeps its text while its causes stay the same, so that each new result causes no write."""
+        """A vote's text follows only the service's own hosts, so that one result rewrites few votes."""
         down_by_address: dict[str, list[str]] = {}
         for address, host in sorted(self.departures.hosts):
             down_by_address.setdefault(address, []).append(host)
@@ -322,7 +322,8 @@ class IngressMonitor:
         for (service, address), causes in self.departures.causes.items():
             is_unreached = self._is_reached.get(address) is False
             vote = self._failures.get((service, address))
-            if vote is None or (vote.causes, vote.is_unreached) != (causes, is_unreached):
+            is_own = causes[0] is IngressCause.HOST
+            if vote is None or is_own or (vote.causes, vote.is_unreached) != (causes, is_unreached):
                 reason = self._reason(service, address, causes[0], down_by_address.get(address, ()))
                 vote = AddressVote(
                     False,

@@ -4,7 +4,7 @@
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from gtm.health.hysteresis import ProbeState, ProbeTable, RiseFallThresholds
+from gtm.health.hysteresis import UNKNOWN, ProbeState, ProbeTable, RiseFallThresholds
 from gtm.health.ingress_evidence import History, StoredPort, port_vote
 from gtm.health.ingress_hosts import CheckedHost, Ingress
 from gtm.health.ingress_rule import (
@@ -94,6 +94,7 @@ class IngressResults:
                         self._forget(host, address)
                 elif host in ingresses[address].hosts:
                     listing.cluster = ingresses[address].hosts[host].cluster
+                    self._drop_unchecked_ports(ingresses[address].hosts[host], address)
             if not by_address:
                 del self._by_host[host]
                 self._history.pop(host, None)
@@ -180,8 +181,24 @@ class IngressResults:
         return result.best and min(result.best, Grade.OTHER) if is_older else result.best
 
     def _history_of(self, host: CheckedHost, address: str, port: int) -> History:
+        """A new path does not end a failure. Its history starts when the host's reply has improved."""
         history = self._history.get(host.host, {}).get((host.cluster, port, ":" in address))
-        return history.at(host.path) if history else History(host.path)
+        if history is None or history.path == host.path:
+            return history or History(host.path)
+        reply = self._table[address, (host.host, port)].confirmed
+        is_failing = reply and PortResult(reply, history.best).is_bad(is_silent=False)
+        return history if is_failing else history.at(host.path)
+
+    def _drop_unchecked_ports(self, host: CheckedHost, address: str) -> None:
+        """If such a port made the host up, the failures of its other ports never counted, and go too."""
+        stored = self._by_host[host.host][address].stored
+        for dropped in stored.keys() - host.uses_tls_by_port.keys():
+            del stored[dropped]
+            reply = self._table.pop((address, (host.host, dropped)), UNKNOWN).confirmed
+            for port, other in stored.items() if reply and reply.is_up else ():
+                if other and not other.is_up:
+                    stored[port] = None
+                    self._table.pop((address, (host.host, port)), None)
 
     def _forget(self, host: str, address: str) -> None:
         listing = self._by_host.get(host, {}).pop(address, None)
