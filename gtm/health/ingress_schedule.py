@@ -5,9 +5,12 @@ Three hosts take their turn in each interval. When a host starts to fail or the 
 checks twelve at once, and the next twelve while more than half fail. When a host that is down responds, a
 sweep checks the others that are down in the same way. A host whose result is about to change is checked in
 every interval. While all is well, the addresses of one load balancer share their turns.
+
+A site's rate limit may reject a burst with 503, so the requests of a turn start one after another. So do
+repeated checks if another host has passed meanwhile, and the checks of a recovery whose last batch failed.
 """
 
-from collections import Counter
+from collections import Counter, deque
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from heapq import nsmallest
@@ -20,6 +23,7 @@ HOSTS_PER_TURN = 3
 HOSTS_PER_BATCH = 12
 MAX_OPEN_REQUESTS = 72
 """Repeated checks wait while an address has this many requests open."""
+_PACED_STARTS_PER_INTERVAL = 25
 _SWEEP_ORDER = {HostState.UP: 0, None: 1, HostState.DOWN: 2}
 
 
@@ -73,6 +77,12 @@ class AddressSchedule:
         self._wanted: set[str] = set()
         self._open: set[tuple[str, int]] = set()
         self._started_at: dict[tuple[str, int], float] = {}
+        self._paced = deque[tuple[float, str, int, int]]()
+        """The start time, host, port and batch of the open requests that have not started yet."""
+        self._next_paced_at = NEVER
+        self._passed_at: dict[int, float] = {}
+        """By port."""
+        self._paces_recovery = False
         self._sweeps = {trend: _Sweep(trend) for trend in Trend}
         self._batch_count = 0
 
@@ -104,9 +114,11 @@ class AddressSchedule:
         self._sweeps[Trend.FAILING].restart()
         self.wake_at = NEVER
 
-    def finish(self, request: IngressRequest, new_trend: Trend | None, now_s: float) -> None:
+    def finish(self, request: IngressRequest, new_trend: Trend | None, now_s: float, *, passed: bool) -> None:
         """Close a request. `new_trend` is set if its reply is the first to contradict the port's result."""
         self._open.discard((request.host, request.port))
+        if passed:
+            self._passed_at[request.port] = now_s
         if new_trend is not None:
             sweep = self._sweeps[new_trend]
             if not request.batch and now_s >= sweep.may_restart_at:
@@ -129,20 +141,52 @@ class AddressSchedule:
         if now_s >= self._next_turn_at:
             turn = int(self._next_turn_at // self._interval_s) % len(self._addresses)
             if takes_every_turn or not self._started_at or self._addresses[turn] == self._address:
-                requests += self._start(self._next_in_turn(), now_s)
+                self._pace_hosts(self._next_in_turn(), now_s)
             missed = (now_s - self._next_turn_at) // self._interval_s
             self._next_turn_at += (missed + 1) * self._interval_s
+        requests += self._start_paced(now_s)
         repeats = (self._repeat_at(host, port) for host in self._changing for port in self._idle_ports(host))
         self.wake_at = min([self._next_turn_at, *(at for at in repeats if at > now_s)])
+        if self._paced:
+            self.wake_at = min(self.wake_at, self._paced[0][0])
         return requests
 
     def _repeat_changing(self, now_s: float) -> list[IngressRequest]:
-        return [
-            self._open_request(host, port, now_s)
-            for host in self._changing
-            for port in self._idle_ports(host)
-            if now_s >= self._repeat_at(host, port) and len(self._open) < MAX_OPEN_REQUESTS
-        ]
+        requests = []
+        idle = [(host, port) for host in self._changing for port in self._idle_ports(host)]
+        for host, port in idle:
+            if now_s >= self._repeat_at(host, port) and len(self._open) < MAX_OPEN_REQUESTS:
+                others_pass = self._passed_at.get(port, NEVER) >= self._started_at.get((host, port), now_s)
+                may_be_limited = others_pass or (
+                    self._paces_recovery and self._states[host] is HostState.DOWN
+                )
+                if may_be_limited and len(self._paced) < _PACED_STARTS_PER_INTERVAL:
+                    self._pace(host, port, now_s)
+                else:
+                    requests.append(self._open_request(host, port, now_s))
+        return requests
+
+    def _pace_hosts(self, hosts: Iterable[str], now_s: float, batch: int = 0) -> None:
+        for host in hosts:
+            self._checked_at[host] = now_s
+            for port in self._idle_ports(host):
+                self._pace(host, port, now_s, batch)
+
+    def _pace(self, host: str, port: int, now_s: float, batch: int = 0) -> None:
+        start_at = max(now_s, self._next_paced_at)
+        self._next_paced_at = start_at + self._interval_s / _PACED_STARTS_PER_INTERVAL
+        self._paced.append((start_at, host, port, batch))
+        self._open.add((host, port))
+
+    def _start_paced(self, now_s: float) -> list[IngressRequest]:
+        requests = []
+        while self._paced and self._paced[0][0] <= now_s:
+            _, host, port, batch = self._paced.popleft()
+            if host in self._hosts and port in self._hosts[host].uses_tls_by_port:
+                requests.append(self._open_request(host, port, now_s, batch))
+            else:
+                self._open.discard((host, port))
+        return requests
 
     def _next_in_turn(self) -> list[str]:
         """Take the hosts that have waited longest.
@@ -181,9 +225,15 @@ class AddressSchedule:
             rank = self._checked_at[host] < recent_since, _SWEEP_ORDER[self._states[host]]
             groups.setdefault(rank, []).append(host)
         hosts = [host for rank in sorted(groups) for host in self._spread(groups[rank])][:HOSTS_PER_BATCH]
+        starts_recovery = sweep.trend is Trend.RECOVERING and not sweep.visited
+        if starts_recovery:
+            self._paces_recovery = 2 * len(sweep.hits) < sweep.batch_size
         self._batch_count += 1
         sweep.is_due, sweep.batch, sweep.batch_size, sweep.hits = False, self._batch_count, len(hosts), set()
         sweep.visited.update(hosts)
+        if starts_recovery and self._paces_recovery and len(self._paced) < _PACED_STARTS_PER_INTERVAL:
+            self._pace_hosts(hosts, now_s, sweep.batch)
+            return []
         return self._start(hosts, now_s, sweep.batch)
 
     def _spread(self, hosts: Iterable[str]) -> list[str]:

@@ -144,7 +144,8 @@ class IngressMonitor:
         host, trend = self.ingresses[address].hosts.get(request.host), None
         if outcome and host and host.path == request.path and request.port in host.uses_tls_by_port:
             trend = self._record(host, request, outcome._replace(at_s=now_s), now_s)
-        self._schedules[address].finish(request, trend, now_s)
+        passed = outcome is not None and outcome.responds and request.host not in self._failing_hosts[address]
+        self._schedules[address].finish(request, trend, now_s, passed=passed)
         return trend is not None or min(self._evaluate_at, self._schedules[address].wake_at) <= now_s
 
     def evaluate(self, now_s: float) -> bool:
