@@ -226,7 +226,7 @@ def test_ci_fails_if_any_step_fails(tmp_path, failing):
 
 
 @pytest.mark.parametrize(
-    "group", ["toolchains", "peers", "xds-peer", "servers", "browser", "xds-clients", "spire"]
+    "group", ["toolchains", "peers", "xds-peer", "servers", "browser", "xds-clients", "spire", "traefik"]
 )
 @pytest.mark.parametrize(("ci", "code"), [("true", 1), ("", 0)])
 def test_a_tool_that_cannot_be_installed_fails_setup_only_in_ci(tmp_path, group, ci, code):

@@ -99,6 +99,7 @@ _EXTENDED_JOBS = {
         *_files("integration/standalone", "replace_often"),
         *_files("integration/dns", "encrypted_abuse"),
         *_files("integration/dns_guides", "delegation lets_encrypt ping"),
+        *_files("integration/monitor", "ingress_traefik"),
     ],
     "extended-install": ["tests/install"],
     "extended-e2e": _files("e2e", "intent drills ports log_levels"),

@@ -4,7 +4,7 @@
 import shutil
 import socket
 import subprocess
-from contextlib import ExitStack
+from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
@@ -61,27 +61,32 @@ class Sites(Ingress):
         return found[0]
 
 
-@pytest.fixture
-async def sites(tmp_path):
+@asynccontextmanager
+async def checked_sites(**load_balancers):
+    """Start each cluster's load balancer, and wait until the witness has seen all of them give 2xx."""
     found = Sites()
-    with ExitStack() as stack:
-        for name, address in (("us", "127.0.0.1"), ("ap", "127.0.0.2")):
-            site = LoadBalancer(tmp_path, stack.enter_context(socket.create_server((address, 0))))
+    async with AsyncExitStack() as stack:
+        for name, site in load_balancers.items():
             stack.callback(site.stop)
             site.configure()
             setattr(found, name, site)
-            gateway = balancer(address, site.port)
+            gateway = balancer(site.address, site.port)
             report = Put(keys.service_report(name, WEB), encode(ingress_report(gateway, HOST)))
             await found.store.commit(
                 [], [*puts([cluster("eu"), cluster(name)], {name: [gateway]}, {}), report]
             )
-        try:
-            await found.restart_witness()
-            for site in (found.us, found.ap):
-                await found.until_grade(site, Grade.SUCCESS)
+        stack.push_async_callback(found.stop_witness)
+        await found.restart_witness()
+        for site in load_balancers.values():
+            await found.until_grade(site, Grade.SUCCESS)
+        yield found
+
+
+@pytest.fixture
+async def sites(tmp_path):
+    with socket.create_server(("127.0.0.1", 0)) as us, socket.create_server(("127.0.0.2", 0)) as ap:
+        async with checked_sites(us=LoadBalancer(tmp_path, us), ap=LoadBalancer(tmp_path, ap)) as found:
             yield found
-        finally:
-            await found.stop_witness()
 
 
 @pytest.mark.parametrize(
