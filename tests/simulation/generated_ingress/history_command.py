@@ -53,7 +53,7 @@ def _report(results):
         checked.update(result.keys())
         for name in filter(result.get, result):
             violated[name] += 1
-            if name in _ALLOWED_SHARES:
+            if name in (*_ALLOWED_SHARES, "returns"):
                 print(f"seed {seed}: {name}: {result[name]} ({generate_history(seed).summary()})")
     print(f"{'Measure':20} {'Histories':>9} {'Violated':>8} {'Share':>7}")
     for name, text in MEASURES.items():

@@ -5,6 +5,8 @@ This module imports no gtm code, and reads none of gtm's reasons. Of the answer 
 it reads only the names of the services.
 """
 
+import operator
+
 from tests.simulation.generated_ingress.history import HARMLESS
 from tests.simulation.generated_ingress.judge import FAILOVER_S, Judgment, Violation, describe
 from tests.simulation.generated_ingress.truth import Visit
@@ -12,6 +14,7 @@ from tests.simulation.generated_ingress.truth import Visit
 MEASURES = {
     "yes": "After a yes, a lost site that gives errors or nothing stays",
     "caveat": "After a caveat, it stays for a service that was not named",
+    "returns": "Such a site has left in time, and returns",
     "silent-agent": "A silent agent alone changes an answer",
     "login": "A new login page alone changes an answer",
     "firewall": "A firewall's 403 or 429 alone changes an answer",
@@ -60,6 +63,7 @@ class _Visitors:
             host.name: truth.scenario.service_of(app, host) for app, host in truth.scenario.hosts
         }
         self._failing_since, self._errors_since, self._has_failed = {}, {}, set()
+        self._is_late = False
         self.visit(0)
 
     def visit(self, second):
@@ -90,6 +94,7 @@ class _Visitors:
         self._deadlines = {
             since + FAILOVER_S for since in (*self._failing_since.values(), *self._errors_since.values())
         }
+        self._deadlines |= {since + FAILOVER_S + 1 for since in self._errors_since.values()}
         self._judged = None
 
     def read(self, answers, second):
@@ -101,10 +106,16 @@ class _Visitors:
             self._record(self._harmless, changed, answers, second)
         self._record("healthy-leaves", self._without_healthy_cluster(answers), answers, second)
         promise = "caveat" if self.named else "yes"
-        for name, since in (promise, self._errors_since), ("dead-stays", self._failing_since):
-            if overdue := {key for key, since_s in since.items() if second >= since_s + FAILOVER_S}:
-                stays = (key for key in answers if any((key[1], each) in overdue for each in answers[key]))
-                self._record(name, stays, answers, second)
+        for name, since, is_judged in (
+            (promise, self._errors_since, operator.eq),
+            ("returns", self._errors_since, operator.gt),
+            ("dead-stays", self._failing_since, operator.ge),
+        ):
+            if due := {key for key, since_s in since.items() if is_judged(second, since_s + FAILOVER_S)}:
+                stays = [key for key in answers if any((key[1], each) in due for each in answers[key])]
+                self._is_late |= name == promise and bool(stays)
+                if not (name == "returns" and self._is_late):
+                    self._record(name, iter(stays), answers, second)
 
     def _without_healthy_cluster(self, answers):
         """After a failure, `partialFamily` may withhold a healthy cluster's IPv6 addresses on purpose."""
