@@ -132,8 +132,8 @@ class Departures:
     """The services that leave an address as a result, by service and address."""
     failing_everywhere: frozenset[str] = frozenset()
     """The hosts that give errors, and stay because no other cluster is better."""
-    uncompared: frozenset[str] = frozenset()
-    """The hosts for which line 3 needs another cluster, and the witness sees none."""
+    uncompared: frozenset[tuple[str, str]] = frozenset()
+    """The other pairs of an address and a host whose bad reply does not count without a better cluster."""
 
 
 class HostAtAddress(NamedTuple):
@@ -208,10 +208,8 @@ def apply_rule(
                 by_address[here.address].append(observation)
             if any(_is_waived_error(port, here, places) for port in failed):
                 failing_everywhere.add(name)
-            elif not down and any(
-                each.is_error and not _can_be_waived(port, here, places) for port, each in failed.items()
-            ):
-                uncompared.add(name)
+            elif failed and not down:
+                uncompared.add((here.address, name))
     addresses = set()
     by_cluster: dict[str, list[_Observation]] = {}
     for address, observed in by_address.items():

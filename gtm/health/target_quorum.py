@@ -348,6 +348,9 @@ class ServiceVotes:
             if witness in self.voters.voting_witnesses
             and (result := self._corrected(destination.result_of(vote), vote)) is not None
         ]
+        # A witness that has lost its best grades must not outvote the others at its site.
+        doubting = {site for site, result in results if not result.healthy}
+        results = [(site, each) for site, each in results if not (each.is_uncompared and site in doubting)]
         healthy = self._is_healthy(destination, [(site, result.healthy) for site, result in results])
         if healthy:
             provisional = bool(self.voters.site_by_witness) and all(

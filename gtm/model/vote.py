@@ -231,7 +231,7 @@ class AddressVote(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     failing_everywhere: tuple[tuple[str, str], ...] = ()
     """The first hosts that fail the default HTTP check in every cluster that the witness sees, and how."""
     is_uncompared: bool = False
-    """Whether it passes only because the witness sees no other cluster with which to compare an error."""
+    """Whether it passes only because the witness has found no better cluster than this bad reply."""
 
     @property
     def failure(self) -> CheckFailure:

@@ -166,6 +166,27 @@ def test_a_generated_history_breaks_no_promise(seed):
     assert violated(generate_history(seed)) <= {"dead-stays", "healthy-leaves"}
 
 
+def three_sites(**balancer):
+    names = ("eu", "us", "ap")
+    balancers = tuple(replace(ALB(name), **balancer) for name in names)
+    web = application("web", names)
+    return replace(FLEET, clusters=names, etcd_members=names, balancers=balancers, applications=(web,))
+
+
+def test_an_agent_that_cannot_see_its_own_working_cluster_keeps_no_lost_site():
+    firewalls = (Change("firewall", name, 0, value=429) for name in ("eu", "us"))
+    history = History(three_sites(), (*firewalls, replace(LOSS, start_s=1)), duration_s=62)
+    assert violated(history) == set()
+
+
+def test_a_witness_without_its_best_grades_keeps_no_lost_site():
+    logins = (Change("login", name, 0, value="application") for name in ("us", "ap"))
+    restart = Restart("gtm-ap", 17, keeps_state=False)
+    fleet = three_sites(failure="500", failure_delay_s=0)
+    history = History(fleet, (*logins, replace(LOSS, start_s=9)), (restart,))
+    assert violated(history) == set()
+
+
 def mislead_witnesses(monkeypatch, status):
     """Once a history has changed anything, the checks of eu get `status`. Visitors still get the truth."""
     real_request = Truth.request
@@ -185,6 +206,12 @@ def test_the_judge_notices_a_lost_site_that_stays(promise, others, monkeypatch):
     assert violated(history) == set()
     mislead_witnesses(monkeypatch, 200)
     assert violated(history) == {promise, "dead-stays"}
+
+
+def test_the_judge_notices_a_lost_site_that_returns():
+    restarts = tuple(Restart(name, 62, keeps_state=False) for name in ("us", "gtm-us"))
+    two_sites = replace(FLEET, etcd_members=("eu", "us"), routing={"strategy": "spray"})
+    assert violated(History(two_sites, (LOSS,), restarts, duration_s=70)) == {"returns", "dead-stays"}
 
 
 @pytest.mark.parametrize("kind", HARMLESS)

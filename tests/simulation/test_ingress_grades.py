@@ -114,8 +114,9 @@ def test_whatif_says_yes_for_hosts_that_never_give_2xx_and_they_leave(status):
 
 
 @pytest.mark.parametrize("response", [CERTIFICATE_REQUIRED, "HTTP 403", "HTTP 429"])
-def test_whatif_and_doctor_name_the_hosts_whose_checks_the_load_balancer_rejects(response):
-    fleet = IngressFleet(THREE[:1], errors={"eu": "HTTP 302"})
+@pytest.mark.parametrize("before", [{}, {"eu": "HTTP 302"}])
+def test_whatif_and_doctor_name_the_hosts_whose_checks_the_load_balancer_rejects(before, response):
+    fleet = IngressFleet(THREE[:1], errors=dict(before))
     fleet.errors["eu"] = response
     fleet.run(20)
     whatif, doctor = fleet.warnings()

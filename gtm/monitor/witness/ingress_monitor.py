@@ -172,7 +172,7 @@ class IngressMonitor:
 
     def vote(self, service: ServiceKey) -> TargetVotes:
         """An address gets a passing vote only after a response, because the witness may have no route."""
-        targets, entries, down = {}, [], self.departures.hosts
+        targets, entries, down, uncompared = {}, [], self.departures.hosts, self.departures.uncompared
         for address in self._addresses_by_service.get(service, ()):
             ingress, key = self.ingresses[address], (service, address)
             is_checked = address in self._responding_addresses and service in ingress.services
@@ -184,7 +184,7 @@ class IngressMonitor:
                     result,
                     clusters=clusters,
                     failing_everywhere=self._failing_everywhere(address, own),
-                    is_uncompared=result.healthy and not self.departures.uncompared.isdisjoint(own),
+                    is_uncompared=result.healthy and any((address, host) in uncompared for host in own),
                 )
                 targets[address + INGRESS_KEY_SUFFIX] = {address: result}
             entries += [
@@ -204,7 +204,7 @@ class IngressMonitor:
                 results.setdefault(name, {})[address] = self.results.ports(host, address, now_s)
         before = self.departures
         after = self.departures = apply_rule(self.ingresses, results, self._silent_clusters, before)
-        changed = {name for _, name in before.hosts ^ after.hosts} | (before.uncompared ^ after.uncompared)
+        changed = {name for _, name in (before.hosts ^ after.hosts) | (before.uncompared ^ after.uncompared)}
         for name in changed | (before.failing_everywhere ^ after.failing_everywhere):
             for address in self.results.addresses_of(name):
                 self.changed_services.update(self._services_by_host.get((address, name), ()))

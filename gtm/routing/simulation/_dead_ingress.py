@@ -2,7 +2,7 @@
 """Predicts each witness's votes on the ingresses of dead clusters, by running the ingress rule.
 
 It assumes that their load balancers stop responding or give errors. One that rejects the checks by itself
-keeps doing so.
+keeps doing so, and its hosts then leave only in some circumstances, on which no promise can rest.
 """
 
 from collections.abc import Collection
@@ -41,7 +41,9 @@ def ingress_votes_after_loss(
             for address in dead.intersection(by_address):
                 ports = by_address[address].items()
                 by_address[address] = {
-                    port: PortResult(each.reply if each.reply.is_rejection else NO_RESPONSE, each.best)
+                    port: PortResult(each.reply, each.reply.grade)
+                    if each.reply.is_rejection
+                    else PortResult(NO_RESPONSE, each.best)
                     for port, each in ports
                 }
         for service, address in apply_rule(ingresses, results, lost_clusters).causes:

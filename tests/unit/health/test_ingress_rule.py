@@ -141,7 +141,8 @@ def test_a_host_that_fails_in_every_other_cluster_still_leaves_for_a_working_add
 @pytest.mark.parametrize(("result", "named"), [(ERROR, {"a"}), (gives(500), {"a"}), (gives(404), set())])
 def test_a_host_that_has_fallen_to_an_error_everywhere_is_named(result, named):
     departures = decide({"eu/1": {"a": result}, "us/1": {"a": result}})
-    assert departures == Departures(failing_everywhere=frozenset(named))
+    uncompared = frozenset(() if named else [("eu/1", "a"), ("us/1", "a")])
+    assert departures == Departures(failing_everywhere=frozenset(named), uncompared=uncompared)
 
 
 @pytest.mark.parametrize(
