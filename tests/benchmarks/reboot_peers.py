@@ -42,7 +42,8 @@ async def reboot(directory, start, case, names):
         if (results := directory / "state" / RESULTS_FILE).exists():
             results.write_text(json.dumps(json.loads(results.read_text()) | {"boot_id": "earlier"}))
         primary.fails_at = started_at = time.monotonic()
-        stream = QueryStream(setup.dns_port, names, [dns.asyncquery.udp], timeout_s=2, host="www{}." + ZONE)
+        # A port that is closed too soon could be reused, and get the late answer to another query.
+        stream = QueryStream(setup.dns_port, names, [dns.asyncquery.udp], timeout_s=8, host="www{}." + ZONE)
         with start(setup):
             async with stream.running():
                 await until(lambda: STANDBY in stream.outcomes)
