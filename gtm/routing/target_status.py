@@ -26,7 +26,7 @@ class WitnessVote(msgspec.Struct, frozen=True, kw_only=True):
     """The last failure, or empty if there was none."""
 
 
-class CheckStatus(msgspec.Struct, frozen=True, kw_only=True):
+class NamedCheckStatus(msgspec.Struct, frozen=True, kw_only=True):
     """One of a service's `healthChecks` at one address."""
 
     name: str
@@ -64,7 +64,7 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The target's weight. Absent if no target of the cluster has one."""
     drained: bool | msgspec.UnsetType = msgspec.UNSET
     """True if the address or its target is drained."""
-    checks: tuple[CheckStatus, ...] | msgspec.UnsetType = msgspec.UNSET
+    checks: tuple[NamedCheckStatus, ...] | msgspec.UnsetType = msgspec.UNSET
     """Each of the service's `healthChecks`. Absent for a single `healthCheck`."""
     minimum_checks: int | msgspec.UnsetType = msgspec.UNSET
     """The number of `checks` that must pass."""
@@ -132,7 +132,7 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
 
 def _check_statuses(
     world: World, service: ServiceInputs, destination: DnsDestination, voters: FleetTargetVoters
-) -> tuple[CheckStatus, ...]:
+) -> tuple[NamedCheckStatus, ...]:
     if not (service.spec.health_checks and destination.has_health_check):
         return ()
     key, address, witnesses = destination.target_key, destination.address_or_cname, world.witnesses()
@@ -150,7 +150,7 @@ def _check_statuses(
                 errors[witness] = _escape_controls(check.errors.get(address) or min(check.errors.values()))
         checked_at = (target.settings_of(name).address if target else None) or ""
         statuses.append(
-            CheckStatus(
+            NamedCheckStatus(
                 name=name, checked_at=checked_at, votes=_witness_votes(results, voters), errors=errors
             )
         )

@@ -29,6 +29,7 @@ import msgspec
 
 from gtm.dns.ipc.state_dir import short_socket_path
 from gtm.model.errors import ConfigError
+from gtm.runtime.retry import Backoff
 from gtm.runtime.sockets import close_sockets, receive_sockets, send_sockets
 from gtm.runtime.waiting import set_when_readable
 
@@ -47,7 +48,7 @@ class Message(msgspec.Struct, frozen=True, omit_defaults=True):
     """In `hello`, the versions that the new process supports. In `offer`, the chosen one."""
     reason: str = ""
     environment: dict[str, str] = {}
-    """In `offer`, systemd's variables for the main process. `ExecReload` does not get them."""
+    """In `offer`, systemd's variables for the main process. The unit's reload command does not get them."""
 
 
 class Connection:
@@ -197,13 +198,15 @@ class HandoverListener:
             finally:
                 connection.close()
 
+        backoff = Backoff(0.1, 1.0)
         async with asyncio.TaskGroup() as group:
             while True:
                 try:
                     sock, _ = await asyncio.get_running_loop().sock_accept(self._sock)
                 except OSError:  # no free descriptors
-                    await asyncio.sleep(1.0)
+                    await backoff.wait()
                     continue
+                backoff.reset()
                 connection = Connection(sock)
                 if is_trusted(connection.uid):
                     group.create_task(serve(connection))

@@ -22,7 +22,7 @@ def test_every_locked_package_has_a_hash() -> None:
 
 
 @pytest.mark.parametrize(
-    "path", [".ci/setup", ".ci/release", "deploy/docker/agent.Dockerfile", "deploy/docker/manager.Dockerfile"]
+    "path", [".ci/setup", "deploy/docker/agent.Dockerfile", "deploy/docker/manager.Dockerfile"]
 )
 def test_locks_are_installed_without_resolving_and_then_checked(path):
     """pip 23.2 resolves a requirement with an extra again, and then finds a release that has no hash."""

@@ -15,7 +15,7 @@ from gtm.model.plan import ClusterVerdict, RoutingPlan
 from gtm.model.vote import Vantage
 from gtm.model.world import World
 from gtm.routing.inputs.service import service_inputs_of
-from gtm.routing.target_status import CheckStatus, TargetStatus, WitnessVote, target_statuses
+from gtm.routing.target_status import NamedCheckStatus, TargetStatus, WitnessVote, target_statuses
 
 AddressHealthLabel = Literal["unhealthy", "disputed", "healthy", "unchecked"]
 MAX_CHANGES = 20
@@ -49,7 +49,7 @@ class AddressCheck(msgspec.Struct, frozen=True, kw_only=True):
     """The result of each witness that has one."""
     history: tuple[CheckChange, ...]
     """The last 20 changes of state since this process started, oldest first."""
-    checks: tuple[CheckStatus, ...] | msgspec.UnsetType = msgspec.UNSET
+    checks: tuple[NamedCheckStatus, ...] | msgspec.UnsetType = msgspec.UNSET
     """Each of the service's `healthChecks`. Absent for a single `healthCheck`."""
     minimum_checks: int | msgspec.UnsetType = msgspec.UNSET
     """The number of `checks` that must pass."""

@@ -20,7 +20,7 @@ _IP_PKTINFO = 8
 """The Linux value, which Python's socket module does not define."""
 
 _PEER_FORMATS = {socket.AF_INET: "4x4s8x", socket.AF_INET6: "8x16s4x"}
-"""The address within a `sockaddr_in` or `sockaddr_in6`."""
+"""The address within an IPv4 or IPv6 socket address of the kernel."""
 _PKTINFO_BYTES = {socket.AF_INET: 12, socket.AF_INET6: 20}
 _INT_BYTES = ctypes.sizeof(ctypes.c_uint)
 

@@ -19,6 +19,7 @@ from gtm.dns.ipc.state_dir import take_supervised_uptime, uptime_s
 from gtm.model.ids import ServiceKey
 from gtm.model.vote import TargetVotes
 from gtm.runtime.files.atomic import replacing
+from gtm.runtime.files.encoding import read_text
 
 RESULTS_FILE = "last-results.json"
 RECENT_S = 10.0
@@ -50,7 +51,7 @@ class SavedResults:
             age_s, content = uptime_s() - max(running_at, self._path.stat().st_mtime), self._path.read_bytes()
             self._path.unlink()
             results = msgspec.json.decode(content, type=_Results)
-            if results.boot_id == _BOOT_ID.read_text() and 0 <= age_s <= RECENT_S:
+            if results.boot_id == read_text(_BOOT_ID) and 0 <= age_s <= RECENT_S:
                 return {ServiceKey.parse(key): vote for key, vote in results.votes.items()}
         return None
 
@@ -65,7 +66,7 @@ class SavedResults:
     def _write(self, votes: Votes, at_uptime_s: int) -> None:
         self._saved = None
         try:
-            results = _Results(_BOOT_ID.read_text(), {str(key): vote for key, vote in votes.items()})
+            results = _Results(read_text(_BOOT_ID), {str(key): vote for key, vote in votes.items()})
             with replacing(self._path, f"{self._path.stem}.new") as temporary:
                 temporary.write_bytes(msgspec.json.encode(results))
                 os.utime(temporary, (at_uptime_s, at_uptime_s))
