@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Decides which workloads may connect to a TCP or TLS port whose policies need an identity (ADR 0053).
+"""Decides which workloads may connect to a TCP or TLS port whose policies need an identity (ADR 0037).
 
 Gateways have a filter chain for each caller, so the callers must be known in advance. A caller is the path of
 a SPIFFE ID, such as `/ns/shop/sa/orders`. Its trust domain is that of its first gateway.

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The experiment of ADR 0052: gateways of `shift` services eject hosts that return errors.
+"""The rejected alternative of ADR 0052: gateways of `shift` services eject hosts that return errors.
 
 A gateway's hosts are its cluster's endpoints and one gateway of each peer. The planner is unchanged.
 """

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Builds the TLS context with which a leader check passes a server's sidecar (ADR 0053)."""
+"""Builds the TLS context with which a leader check passes a server's sidecar (ADR 0037)."""
 
 import ssl
 

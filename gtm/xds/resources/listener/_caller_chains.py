@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Limits a TCP filter chain to one calling workload, and vouches for it to the next hop (ADR 0053). Pure."""
+"""Limits a TCP filter chain to one calling workload, and vouches for it to the next hop (ADR 0037). Pure."""
 
 import hashlib
 import re
