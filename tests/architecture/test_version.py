@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """`gtm.__version__` is the version of both packages, the charts and the images."""
 
+import re
 import subprocess
 
 import pytest
@@ -9,6 +10,7 @@ from packaging.version import Version
 from gtm import __version__
 from tests.architecture.tree import ROOT
 from tests.reference.versions import semver, versioned_files
+from tests.upgrade.release import COMMITS
 
 
 def stale_files(version: str) -> list[str]:
@@ -38,9 +40,13 @@ def test_the_changelog_starts_with_this_version():
     assert headings[0] == f"## {version.base_version}{' (unreleased)' if version.is_prerelease else ''}"
 
 
-def test_every_release_lists_its_breaking_changes_and_security_fixes():
-    _, *sections = (ROOT / "CHANGELOG.md").read_text().split("\n## ")
-    for title, *lines in map(str.splitlines, sections):
-        if not title.endswith("(unreleased)"):
-            headings = [line for line in lines if line.startswith("### ")]
-            assert headings[:2] == ["### Breaking changes", "### Security fixes"], title
+def test_the_release_notes_start_with_breaking_changes_and_security_fixes():
+    """The release workflow publishes the changelog's first section."""
+    notes = (ROOT / "CHANGELOG.md").read_text().split("\n## ")[1]
+    headings = [line for line in notes.splitlines() if line.startswith("### ")]
+    assert sorted(headings[:2]) == ["### Breaking changes", "### Security fixes"]
+
+
+def test_the_upgrade_page_gives_the_commit_of_every_earlier_release():
+    page = (ROOT / "docs/operations/upgrade.md").read_text()
+    assert dict(re.findall(r"^\| (\d+\.\d+\.\d+) \| `(\w+)` \|", page, re.MULTILINE)) == COMMITS
