@@ -162,7 +162,8 @@ def _refuse_with_quorum(site: RecoverySite, survey: Survey, journal: Journal | N
     name, own = site.host.site, survey.own
     if own and own.has_quorum and not survey.is_replaced(own) and not (journal and len(own.voters) == 1):
         raise GuardRefused(
-            f"etcd has a quorum at {name}, so no takeover is needed. To move traffic, see `gtm drain --help`"
+            f"etcd has a quorum at {name}, so no takeover is needed. To take a dead site out of rotation, "
+            "run `gtm override set CLUSTER force-down --force --reason TEXT`"
         )
     for other, state in survey.others.items():
         is_outdated = survey.is_replaced(state) or (own and own.lineage.supersedes(state.lineage))
