@@ -129,6 +129,7 @@ class BatchSocket:
         peer_format = _PEER_FORMATS[sock.family]
         self._peer_readers = [struct.Struct(peer_format * count) for count in range(BATCH_SIZE + 1)]
         self._peers = _allocate(self._peer_readers[BATCH_SIZE].size)
+        self._ports = memoryview(self._peers).cast("H")[1 :: struct.calcsize(peer_format) // 2]
         self._data = _allocate(BATCH_SIZE * _MAX_DATAGRAM_BYTES)
         self._interface_columns: tuple[memoryview, memoryview] | None = None
         is_wildcard = ip_address(sock.getsockname()[0]).is_unspecified
@@ -159,11 +160,16 @@ class BatchSocket:
         self._sock.close()
 
     def receive(self) -> tuple[list[bytes], tuple[bytes, ...]]:
-        """Return up to `BATCH_SIZE` waiting datagrams, and the packed source address of each."""
+        """Return up to `BATCH_SIZE` waiting datagrams, and the packed source address of each.
+
+        A datagram from port 0 wants no response (RFC 768), and is returned empty.
+        """
         count = self._incoming.receive(self._fd)
         data = self._data
         sizes = self._incoming.sizes
         datagrams = [data[(offset := _OFFSETS[index]) : offset + sizes[index]] for index in range(count)]
+        if 0 in (ports := self._ports[:count].tolist()):
+            datagrams = [datagram if port else b"" for datagram, port in zip(datagrams, ports, strict=True)]
         return datagrams, self._peer_readers[count].unpack_from(self._peers)
 
     def return_path(self, index: int) -> ReturnPath:
