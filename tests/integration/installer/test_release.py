@@ -39,7 +39,7 @@ def release(directory, **settings):
 def test_a_release_knows_its_images_and_reports_omissions(tmp_path):
     result = release(tmp_path)
     assert result.returncode == 0, result.stderr
-    assert "left out: the images, SBOMs and compiled wheel for arm64" in result.stderr
+    assert "left out: the images and SBOMs for arm64" in result.stderr
     checked = subprocess.check_output(["sha256sum", "--check", "SHA256SUMS"], cwd=tmp_path, text=True)
     assert checked.count(": OK") == 6
     assert "is not empty" in release(tmp_path).stderr
