@@ -1,5 +1,5 @@
 apiVersion: gateway.networking.k8s.io/v1
-date: "2026-12-30T23:25:46Z"
+date: "2027-01-05T15:44:48Z"
 gatewayAPIChannel: standard
 gatewayAPIVersion: v1.6.3
 implementation:
@@ -8,7 +8,7 @@ implementation:
   organization: gtm
   project: gtm
   url: https://gtm.test
-  version: 0.4.0.dev0
+  version: 0.9.0.dev0
 kind: ConformanceReport
 mode: default
 profiles:
