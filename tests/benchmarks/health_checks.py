@@ -64,7 +64,8 @@ def serve(listener, context, options):
 
 
 def control_ms(port, ca, count=100):
-    context = ssl.create_default_context(cadata=ca)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.load_verify_locations(cadata=ca)
     start = time.process_time()
     for _ in range(count):
         with context.wrap_socket(socket.create_connection(("127.0.0.1", port)), server_hostname=HOST) as tls:
