@@ -106,6 +106,23 @@ def _seed_range(text):
     return seeds
 
 
+_GENERATORS = (
+    (
+        "--recoveries",
+        generate_recovery,
+        "single gray failures at 20 requests/s per cluster, to time the return",
+    ),
+    (
+        "--false-alarms",
+        generate_false_alarm,
+        "short bursts and shared failures, which should move no traffic",
+    ),
+    ("--site-orders", generate_with_site_orders, "services with routing.orderByLocality"),
+    ("--panics", generate_panic, "surges, broken checks and bad releases that hit most clusters"),
+    ("--several-checks", generate_with_several_checks, "services with healthChecks"),
+)
+
+
 def parse_options(arguments=None):
     parser = argparse.ArgumentParser(prog="python -m tests.simulation", description=__doc__)
     which = parser.add_mutually_exclusive_group()
@@ -117,42 +134,11 @@ def parse_options(arguments=None):
         help="seeds A to B-1, or a list such as 3,17",
     )
     which.add_argument("--seed", type=int, help="run one seed and print its story")
-    parser.add_argument(
-        "--recoveries",
-        dest="generate",
-        action="store_const",
-        const=generate_recovery,
-        default=generate,
-        help="generate only single gray failures at 20 requests/s per cluster, to time the return",
-    )
-    parser.add_argument(
-        "--false-alarms",
-        dest="generate",
-        action="store_const",
-        const=generate_false_alarm,
-        help="generate only short bursts and shared failures, which should move no traffic",
-    )
-    parser.add_argument(
-        "--site-orders",
-        dest="generate",
-        action="store_const",
-        const=generate_with_site_orders,
-        help="generate only services with routing.orderByLocality",
-    )
-    parser.add_argument(
-        "--panics",
-        dest="generate",
-        action="store_const",
-        const=generate_panic,
-        help="generate only surges, broken checks and bad releases that hit most clusters",
-    )
-    parser.add_argument(
-        "--several-checks",
-        dest="generate",
-        action="store_const",
-        const=generate_with_several_checks,
-        help="generate only services with healthChecks",
-    )
+    for flag, generator, subject in _GENERATORS:
+        parser.add_argument(
+            flag, dest="generate", action="store_const", const=generator, help=f"generate only {subject}"
+        )
+    parser.set_defaults(generate=generate)
     parser.add_argument("--ingress", action="store_true", help="judge lost sites behind load balancers")
     parser.add_argument("--histories", action="store_true", help="judge ingresses that change and fail")
     parser.add_argument("--gray", action="store_true", help="run only the seeds in which gtm may shift")

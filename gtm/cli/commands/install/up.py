@@ -114,7 +114,7 @@ def _serve(settings: StandaloneSettings, file: Path, *, replace: bool, detach: b
 def _detach() -> Callable[[], None]:
     """Continue in a background process. The foreground one exits when that calls the result, or ends.
 
-    The second fork makes systemd the parent, before it is told that this is the service's main process.
+    The second fork makes systemd the parent, before gtm names this as the service's main process.
     """
     read_end, write_end = os.pipe()
     if child := os.fork():
