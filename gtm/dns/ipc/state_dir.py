@@ -24,7 +24,7 @@ from gtm.runtime.files.memory import memory_file
 TABLE_FILE = "table.bin"
 COOKIE_FILE = "cookie.key"
 SUPERVISED_FILE = "supervised"
-"""Its modification time is the uptime at which a worker got its supervisor's last command."""
+"""It holds the digest of a worker's table. Its modification time is the uptime of the last command."""
 _SECRET_AGE_S = 86400.0
 _MEMORY_HEADER = struct.Struct("!I?16s")
 """The serial, `not_ready` and the digest. A table in memory has no checksum: with GeoIP data it takes
@@ -157,20 +157,21 @@ def uptime_s() -> int:
     return int(time.clock_gettime(time.CLOCK_BOOTTIME))
 
 
-def mark_supervised(state_dir: Path, at_uptime_s: int) -> None:
-    """Tell the next supervisor when the previous one, which may have crashed, was last running."""
-    with contextlib.suppress(OSError):
-        (state_dir / SUPERVISED_FILE).touch()
-        os.utime(state_dir / SUPERVISED_FILE, (at_uptime_s, at_uptime_s))
+def mark_supervised(state_dir: Path, at_uptime_s: int, table_digest: str) -> None:
+    """Tell the next supervisor when the previous one, which may have crashed, last ran and what it served."""
+    with contextlib.suppress(OSError), replacing(state_dir / SUPERVISED_FILE) as path:
+        path.write_text(table_digest)
+        os.utime(path, (at_uptime_s, at_uptime_s))
 
 
-def take_supervised_uptime(state_dir: Path) -> float:
-    """Return and remove the time of `mark_supervised`, or 0."""
-    with contextlib.suppress(OSError):
-        at_uptime_s = (state_dir / SUPERVISED_FILE).stat().st_mtime
-        (state_dir / SUPERVISED_FILE).unlink()
-        return at_uptime_s
-    return 0.0
+def take_supervised_mark(state_dir: Path) -> tuple[float, str]:
+    """Return and remove the time and digest of `mark_supervised`, or 0 and ""."""
+    path = state_dir / SUPERVISED_FILE
+    with contextlib.suppress(OSError, ValueError):
+        mark = path.stat().st_mtime, read_text(path)
+        path.unlink()
+        return mark
+    return 0.0, ""
 
 
 def socket_path(state_dir: Path, worker_index: int) -> Path:

@@ -38,6 +38,7 @@ class ControlSocket:
         self._supervisors: dict[int, socket.socket] = {}
         self._activity_socket: socket.socket | None = None
         self._last_command_at = 0
+        self._table_digest = ""
         self._listener = bind_control(options.state_dir, options.worker_index)
         poller.register(self._listener.fileno(), select.EPOLLIN)
 
@@ -69,6 +70,7 @@ class ControlSocket:
                 raise ConnectionResetError
             self._last_command_at = uptime_s()
             status = self._execute(_COMMAND_DECODER.decode(message), attached_fds)
+            self._table_digest = status.digest
             sock.send(msgspec.json.encode(status))
         except BlockingIOError:
             return
@@ -80,7 +82,7 @@ class ControlSocket:
 
     def _mark_supervised(self) -> None:
         if self._last_command_at:
-            mark_supervised(self._options.state_dir, self._last_command_at)
+            mark_supervised(self._options.state_dir, self._last_command_at, self._table_digest)
             self._last_command_at = 0
 
     def close(self) -> None:

@@ -75,8 +75,8 @@ class FirstAnswers:
         while True:
             has_published = await wait_for_event(self._answers.published, until_tick_s(SAVE_INTERVAL_S))
             self._answers.published.clear()
-            if not self._answers.is_held:
-                await self._saved_results.save(self._witness.checker.votes_to_save())
+            if not self._answers.is_held and (table := self._pool.table) is not None:
+                await self._saved_results.save(self._witness.checker.votes_to_save(), table.digest)
             if has_published:
                 await asyncio.sleep(_MIN_SAVE_INTERVAL_S)
 

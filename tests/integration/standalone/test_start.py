@@ -13,7 +13,7 @@ import dns.asyncquery
 import dns.message
 import pytest
 
-from gtm.dns.ipc.state_dir import SUPERVISED_FILE
+from gtm.dns.ipc.state_dir import SUPERVISED_FILE, load_table
 from gtm.manager.outputs.saved_results import RESULTS_FILE
 from tests.support import network
 from tests.support.query_stream import PRIMARY, STANDBY, UNAVAILABLE, WWW, QueryStream, node_with_sites
@@ -30,6 +30,11 @@ saved_results.RECENT_S = 3600
 runpy.run_module("gtm.cli.app", run_name="__main__")
 """
 """Runs gtm so that a restart counts as recent on the slowest machine."""
+_WITH_LATE_SAVES = f"""\
+from gtm.manager.outputs import first_answers
+first_answers._MIN_SAVE_INTERVAL_S = 3600
+{_WITHOUT_AGE_LIMIT}"""
+"""Runs gtm so that a crash always falls between a change of the answers and the next save."""
 
 
 _UNCHECKED = """\
@@ -83,12 +88,17 @@ async def test_a_first_start_holds_only_checked_names_and_never_names_a_dead_pri
             assert await asking == ([["127.0.0.1"], [STANDBY]], True, [[STANDBY]] * 3)
 
 
+def has_saved_its_answers(up):
+    table, results = load_table(up.state / "dns"), up.state / RESULTS_FILE
+    return table and results.exists() and table.digest in results.read_text()
+
+
 async def restart_and_fail_one_check(tmp_path, stop):
     """Return what clients get from the restart on."""
     async with node_with_sites(tmp_path, check=RARE_CHECKS) as (up, sites):
         up.program = (sys.executable, "-c", _WITHOUT_AGE_LIMIT)
         async with up.running():
-            await until((up.state / RESULTS_FILE).exists)
+            await until(lambda: has_saved_its_answers(up))
             os.utime(up.state / RESULTS_FILE, (-7200, -7200))  # the results have not changed for long
             await up.stop(stop)
             await until((up.state / "dns" / SUPERVISED_FILE).exists)
@@ -99,6 +109,19 @@ async def restart_and_fail_one_check(tmp_path, stop):
 
 async def test_a_restart_after_a_crash_answers_at_once_and_one_failed_check_moves_no_name(tmp_path):
     assert await restart_and_fail_one_check(tmp_path, signal.SIGKILL) == {PRIMARY}
+
+
+async def test_a_crash_just_after_a_failover_does_not_bring_the_dead_site_back(tmp_path):
+    async with node_with_sites(tmp_path) as (up, sites):
+        up.program = (sys.executable, "-c", _WITH_LATE_SAVES)
+        async with up.running():
+            await until((up.state / RESULTS_FILE).exists)
+            sites[PRIMARY].response = UNAVAILABLE
+            for index in range(3):
+                await up.until_answer(f"www{index}.shop.test", STANDBY)
+            await up.stop(signal.SIGKILL)
+            await until((up.state / "dns" / SUPERVISED_FILE).exists)
+            assert await outcomes_of_start(up) == {STANDBY}
 
 
 @pytest.mark.skipif(bool(network.SKIP_REASON), reason=network.SKIP_REASON)
