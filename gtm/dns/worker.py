@@ -186,6 +186,8 @@ class WorkerEventLoop:
                 self._served.install(self._cache.table.with_serial(command.serial))
         elif command.op == "watch":
             self._cache.removed_name_queries = dict.fromkeys(command.names, 0)
+            known = self._cache.is_queried_by_new_name
+            self._cache.is_queried_by_new_name = {name: known.get(name, False) for name in command.new_names}
         elif command.op == "share_poller" and attached_fds:
             self._control.share_poller(attached_fds[0])
         elif command.op == "share_sockets" and attached_fds:
@@ -251,6 +253,7 @@ class WorkerEventLoop:
             unsigned=sum(budget.rejections for budget in signer.budgets) if signer else 0,
             signing_fault=signer_loader.error if signer_loader is not None else "",
             removed=tuple(removed.items()),
+            new_names=tuple(self._cache.is_queried_by_new_name.items()),
             dropped_log_lines=dropped_lines(),
         )
 

@@ -6,8 +6,9 @@ from collections.abc import Sequence
 from msgspec.structs import replace
 
 from gtm.incidents.facts import LocalProcessHealth
+from gtm.incidents.removed_names import names_removed_by, recorded_removals
 from gtm.incidents.wording import CHECK_RELEASE, abbreviate_names
-from gtm.model.ids import DnsName, ServiceKey, ServiceName
+from gtm.model.ids import ServiceName
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.recent_changes import RecentChange
 from gtm.model.world import World
@@ -27,43 +28,28 @@ def changes_before(incident: Incident, world: World, facts: LocalProcessHealth) 
         return []
     started_s = next((each.started_s for each in facts.previous_incidents if each.id == incident.id), None)
     start = world.clock - (facts.unix_time_s - started_s if started_s and facts.unix_time_s else 0.0)
-    removals = recorded_removals(world, facts) if incident.kind == "name-removed" else {}
-    removers = {record for record, _ in removals.values()}
-    return [
+    in_effect = [change for change in reversed(facts.recent_changes) if not change.undone_by]
+    recent = [
         change
-        for change in reversed(facts.recent_changes)
-        if (change.record in removers or start - _RECENT_S <= change.plan_time <= start + _START_TOLERANCE_S)
-        and not (change.undone_by or change.undoes)
-        and (
-            _can_remove_name(change, incident)
-            if incident.kind == "name-removed"
-            else any(map(change.affects, incident.services))
-        )
+        for change in in_effect
+        if start - _RECENT_S <= change.plan_time <= start + _START_TOLERANCE_S and not change.undoes
     ]
-
-
-def recorded_removals(world: World, facts: LocalProcessHealth) -> dict[DnsName, tuple[int, ServiceName]]:
-    """Return the audit record that removed each missed name from a service, and that service."""
-    missed = {name for heartbeat in world.heartbeats.values() for name in heartbeat.removed_names or ()}
-    services = world.global_services()
-
-    def still_has(service: ServiceName, host: DnsName) -> bool:
-        document = services.get(ServiceKey.parse(service))
-        return document is not None and host in document.spec.hosts
-
-    return {
-        host: (change.record, service)
-        for change in facts.recent_changes
-        for host, service in change.previous_hosts
-        if host in missed and not still_has(service, host)
+    if incident.kind != "name-removed":
+        return [change for change in recent if any(map(change.affects, incident.services))]
+    removals = recorded_removals(world, facts.recent_changes)
+    explained = removals.keys() | facts.unexported_hosts
+    suspects = {record for record, _ in removals.values()} | {
+        change.record
+        for change in recent
+        for name in names_removed_by(world, change)
+        if name not in explained and _can_concern(change, facts.service_by_removed_host.get(name))
     }
+    return [change for change in in_effect if change.record in suspects]
 
 
-def _can_remove_name(change: RecentChange, incident: Incident) -> bool:
-    """The incident lists no service for a zone's own record, or if this process does not know the owner."""
-    if any(name.startswith("DnsZone/") for name in change.resources):
-        return True
-    return change.may_remove_names and (not incident.services or any(map(change.affects, incident.services)))
+def _can_concern(change: RecentChange, owner: ServiceName | None) -> bool:
+    """A zone's own record has no owner, and a process may not know the owner of a host."""
+    return owner is None or change.affects(owner)
 
 
 def with_recent_changes(incident: Incident, world: World, facts: LocalProcessHealth) -> Incident:
@@ -85,7 +71,8 @@ def with_recent_changes(incident: Incident, world: World, facts: LocalProcessHea
 
 def _remedies_for_removals(changes: Sequence[RecentChange], world: World, facts: LocalProcessHealth) -> str:
     """All removed names share one incident, so undoing the newest change may not end it."""
-    host_by_record = {record: host for host, (record, _) in sorted(recorded_removals(world, facts).items())}
+    removals = recorded_removals(world, facts.recent_changes)
+    host_by_record = {record: host for host, (record, _) in sorted(removals.items())}
     return "".join(
         f" Record {change.record} removed {host_by_record[change.record]}. {change.remedy}."
         for change in changes

@@ -6,12 +6,12 @@ from collections.abc import Iterator, Mapping, Sequence
 from difflib import get_close_matches
 
 from gtm.incidents._local_answer_text import local_answer_reaction
-from gtm.incidents._recent_changes import recorded_removals
 from gtm.incidents.disagreements import disagreement_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.peer_nodes import peer_incidents
+from gtm.incidents.removed_names import recorded_removals
 from gtm.incidents.wording import abbreviate_names, message_fingerprint
-from gtm.model.ids import DnsName, ServiceName
+from gtm.model.ids import DnsName, ServiceKey, ServiceName
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.name_servers import NameServerCheck
 from gtm.model.override import is_address_or_host_name
@@ -128,6 +128,28 @@ def remember_removed_hosts(
     return dict([*kept, *removed.items()][-_MAX_REMEMBERED_HOSTS:])
 
 
+def remember_unexported_hosts(
+    known: frozenset[DnsName], removed: Mapping[DnsName, ServiceName], before: World, after: World
+) -> frozenset[DnsName]:
+    """Return the `removed` hosts that came only from the clusters, and that no cluster exports any more."""
+    hosts = set(known.intersection(removed))
+    for host, service in removed.items() if before.services is not after.services else ():
+        key = ServiceKey.parse(service)
+        if _exports(after, key, host):
+            hosts.discard(host)
+        elif _exports(before, key, host):
+            document = before.global_services().get(key)
+            is_declared = document is not None and host in document.spec.hosts
+            # A zone can move a host to a service of its own.
+            if not (is_declared or any(_exports(after, other, host) for other in after.services)):
+                hosts.add(host)
+    return frozenset(hosts)
+
+
+def _exports(world: World, service: ServiceKey, host: DnsName) -> bool:
+    return any(host in report.hosts for report in world.services.get(service, {}).values())
+
+
 def removed_name_incidents(world: World, facts: LocalProcessHealth | None = None) -> Iterator[Incident]:
     """Yield one incident for all the names that a change removed and that DNS nodes still get queries for."""
     queries = Counter[str]()
@@ -135,20 +157,37 @@ def removed_name_incidents(world: World, facts: LocalProcessHealth | None = None
         queries.update(heartbeat.removed_names or {})
     if queries:
         facts = facts or LocalProcessHealth()
-        owners = {host: service for host, (_, service) in recorded_removals(world, facts).items()}
+        owners = {
+            host: service for host, (_, service) in recorded_removals(world, facts.recent_changes).items()
+        }
         owners.update(facts.service_by_removed_host)
+        summary, advice = _describe_removals(world, sorted(queries), facts.unexported_hosts)
         yield Incident(
             id="name-removed",
             kind="name-removed",
             severity=IncidentSeverity.CRITICAL,
-            summary=f"a change removed {abbreviate_names(sorted(queries))} from DNS, but "
-            "clients still ask for it",
+            summary=f"{summary}, but clients still ask for it",
             services=tuple(sorted({owners[host] for host in queries if host in owners})),
             effect=f"{queries.total()} queries got no address, so those clients cannot connect.",
             reaction="gtm serves the resources as written, and does not restore a name.",
-            next_step=f"If this is a mistake, {_restore_host_advice(world, min(queries))}. `gtm "
-            "audit` shows the change.",
+            next_step=advice,
         )
+
+
+def _describe_removals(
+    world: World, names: Sequence[DnsName], unexported_hosts: frozenset[DnsName]
+) -> tuple[str, str]:
+    """Return how the names left DNS, and how to restore them."""
+    causes, advice = [], []
+    if changed := [name for name in names if name not in unexported_hosts]:
+        causes.append(f"a change removed {abbreviate_names(changed)} from DNS")
+        advice.append(
+            f"If this is a mistake, {_restore_host_advice(world, changed[0])}. `gtm audit` shows the change."
+        )
+    if unexported := abbreviate_names([name for name in names if name in unexported_hosts]):
+        causes.append(f"the clusters stopped exporting {unexported}")
+        advice.append(f"To serve {unexported} again, restore the host in its Ingress or route in a cluster.")
+    return " and ".join(causes), " ".join(advice)
 
 
 def _restore_host_advice(world: World, removed_host: str) -> str:

@@ -78,6 +78,8 @@ class LocalProcessHealth:
     """The recent changes of resources, oldest first."""
     service_by_removed_host: Mapping[DnsName, ServiceName] = field(default_factory=dict)
     """The hosts that this process has seen services lose."""
+    unexported_hosts: frozenset[DnsName] = frozenset()
+    """Those of them that were lost because the clusters stopped exporting them."""
     previous_incidents: Sequence[Incident] = ()
     """The process's previous list. Incidents keep their start times from it."""
     etcd_voters: Sequence[str] = ()

@@ -76,6 +76,8 @@ class DnsService:
         self.first_answers = FirstAnswers(settings.name, settings.state_dir, witness, self.pool, self.answers)
         witness.heartbeat_lease.dns_listeners = tuple(plain)
         witness.heartbeat_lease.removed_names = lambda: self.pool.removed_names.in_use(time.monotonic())
+        if not (tls.quic or tls.https):  # the workers do not look at the names of those queries
+            witness.heartbeat_lease.unqueried_names = lambda: self.pool.new_names.unqueried(time.monotonic())
 
     async def open(self, stack: AsyncExitStack) -> None:
         """Load the saved answers and check results, and save them when `stack` closes. Raises ConfigError."""

@@ -15,7 +15,7 @@ RECOVERY_WINDOW_S = 90.0
 """How long clients get to recover after an undo."""
 STALE_AFTER_S = 150.0
 """The managers draw no conclusion about an older record, and do not undo it."""
-_KINDS_WITH_HOSTS = (
+KINDS_WITH_HOSTS = (
     "GlobalService/",
     "DnsZone/",
     "HTTPRoute/",
@@ -137,6 +137,8 @@ class RecentChange:
     """The services because of which the managers undid the change, or tried to."""
     previous_hosts: tuple[tuple[DnsName, ServiceName], ...] = ()
     """The hosts that its GlobalServices had before the change. A bulk change lists none."""
+    previous_names: tuple[DnsName, ...] | None = None
+    """The names and wildcards that its resources gave DNS before the change, or None if that is unknown."""
 
     def affects(self, service: ServiceName) -> bool:
         return self.services is None or self.services.includes(service)
@@ -144,7 +146,7 @@ class RecentChange:
     @property
     def may_remove_names(self) -> bool:
         """Whether the resources are of a kind that gives DNS its names."""
-        return any(name.startswith(_KINDS_WITH_HOSTS) for name in self.resources)
+        return any(name.startswith(KINDS_WITH_HOSTS) for name in self.resources)
 
     @property
     def has_open_request(self) -> bool:

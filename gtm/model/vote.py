@@ -114,6 +114,8 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """The peers that an agent's gateways cannot call, each with a cause such as `peer-rejects`."""
     removed_names: dict[DnsName, QueryCount] | msgspec.UnsetType = msgspec.UNSET
     """Query counts of the names that a DNS node has stopped answering and that are still in use."""
+    unqueried_names: tuple[DnsName, ...] | msgspec.UnsetType = msgspec.UNSET
+    """Up to 64 names that a DNS node has just begun to answer, and for which it has had no query."""
     dns_listeners: tuple[tuple[str, int], ...] | msgspec.UnsetType = msgspec.UNSET
     """The host and port of each address on which this process serves DNS."""
     pending_deletions: dict[str, int] | msgspec.UnsetType = msgspec.UNSET

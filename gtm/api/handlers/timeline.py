@@ -29,7 +29,8 @@ class TimelineReads:
         since, service = request.query.get("since", "0"), request.query.get("service", "")
         if not re.fullmatch(r"[0-9]{1,11}(\.[0-9]+)?", since):
             raise ConfigError([f"since: {since[:20]!r} is not a Unix time in seconds"])
-        events = newest_first((await self._reader.read()).events_by_id.values())
+        stored = (await self._reader.read()).events_by_id.values()
+        events = newest_first(event for event in stored if not (service and event.affects_nothing))
         if service:
             plan = self._manager.plan.services.get(service)
             if plan is None and not any(service in event.services for event in events):

@@ -37,19 +37,22 @@ class Loss:
 
 def describe_losses(world: World, losses: Sequence[Loss]) -> Iterator[str]:
     """Yield a warning for each loss, busiest service first."""
-    rates = _requests_per_second(world, {loss.service for loss in losses if loss.service})
+    rates = requests_per_second(world, {loss.service for loss in losses if loss.service})
     ordered = sorted(losses, key=lambda loss: (-rates.get(loss.service, 0.0), loss.service))
     for loss in ordered[:MAX_WARNINGS]:
         rate = f"{rates[loss.service]:,.1f}" if loss.service in rates else "unknown"
-        service = f"{loss.service}: " if loss.service else ""
-        lost = f"{'its' if len(loss.hosts) == 1 else 'their'} {loss.kind} {loss.scope}".rstrip()
-        hosts = join_names(loss.hosts, _MAX_NAMES)
-        yield f"warning: {service}{hosts} would lose {lost}: {loss.reason} (requests/s: {rate})"
+        yield f"warning: {describe_loss(loss)} (requests/s: {rate})"
     if len(ordered) > MAX_WARNINGS:
         yield f"warning: {len(ordered) - MAX_WARNINGS} more lost destinations or DNS answers are not shown"
 
 
-def _requests_per_second(world: World, services: set[ServiceName]) -> dict[ServiceName, float]:
+def describe_loss(loss: Loss) -> str:
+    service = f"{loss.service}: " if loss.service else ""
+    lost = f"{'its' if len(loss.hosts) == 1 else 'their'} {loss.kind} {loss.scope}".rstrip()
+    return f"{service}{join_names(loss.hosts, _MAX_NAMES)} would lose {lost}: {loss.reason}"
+
+
+def requests_per_second(world: World, services: set[ServiceName]) -> dict[ServiceName, float]:
     """Return the rates that live agents report: at the callers' gateways, or else at the endpoints."""
     rates = defaultdict[ServiceName, float](float)
     for cluster, shards in world.loads.items():

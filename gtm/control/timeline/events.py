@@ -86,6 +86,8 @@ class StoredEvent(TimelineEvent, frozen=True, kw_only=True):
     """Later health changes with the same topic may become steps of this event."""
     relapses: int = 0
     """How many times the failure recurred shortly after a return."""
+    affects_nothing: bool = False
+    """Whether this is a change that affects no service."""
 
     def public(self) -> TimelineEvent:
         fields = {name: getattr(self, name) for name in TimelineEvent.__struct_fields__}

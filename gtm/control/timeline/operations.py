@@ -4,10 +4,12 @@
 from collections.abc import Mapping, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from gtm.control.timeline.events import EventKind, StoredEvent, TimelineUpdate
 from gtm.drill.records import State
 from gtm.incidents.wording import abbreviate_names
+from gtm.model.affected_services import AffectedServices
 from gtm.model.ids import DocumentName, DrillId, OverrideId, StoreKey, UnixTime, UserName
 from gtm.model.override import DRILL_PREFIX, Action, Override, is_address_or_host_name
 from gtm.model.recovery_run import MOVE_PREFIX
@@ -97,6 +99,8 @@ class AuditRecord(msgspec.Struct, frozen=True, kw_only=True):
     verdict: str = ""
     broken: tuple[str, ...] = ()
     """The services that the watched change broke."""
+    affects: AffectedServices | None = None
+    """The services that the change, or the watched change, affects. None if the record does not list them."""
 
     def append_reason_to(self, sentence: str) -> str:
         return f"{sentence}: {self.why}" if self.why else sentence
@@ -116,9 +120,9 @@ def add_audit_record_to_timeline(
         added = record.overrides
         removed = record.removed
     if record.documents:
-        _record_apply(draft, record)
+        _record_apply(draft, record, world)
     elif record.watched:
-        _record_verdict(draft, record)
+        _record_verdict(draft, record, world)
     elif record.recovery and record.events:
         _record_recovery(draft, record)
     elif record.switchover:
@@ -196,15 +200,24 @@ def record_rollouts(
     return recorded
 
 
-def _record_apply(draft: TimelineUpdate, record: AuditRecord) -> None:
+def _with_affected(event: StoredEvent, affected: AffectedServices | None, world: World) -> StoredEvent:
+    """Limit the event of a change to its services. An event without services counts for all of them."""
+    if affected is None or affected.fleet:
+        return event
+    in_namespaces = (str(key) for key in world.global_services() if key.namespace in affected.namespaces)
+    event = event.with_added_services([*affected.services, *in_namespaces])
+    return replace(event, affects_nothing=not event.services)
+
+
+def _record_apply(draft: TimelineUpdate, record: AuditRecord, world: World) -> None:
     count = max(record.resources, len(record.documents))
     resources = [name.partition("/") for name in record.documents]
     kinds = {kind for kind, _, _ in resources} if count == len(resources) else set()
     names = sorted(name for _, _, name in resources)
     source_id = f"audit {record.sequence} {record.wall_time_s}"
-    # Any other mix of resources may affect every service.
     event = draft.event(source_id, EventKind.APPLY, record.wall_time_s, names if kinds == {"Cluster"} else ())
     event = event.with_added_services(names if kinds == {"GlobalService"} else ())
+    event = _with_affected(event, record.affects, world)
     subject = record.documents[0] if count == 1 else f"{count} resources"
     summary = record.append_reason_to(f"{record.who} {_APPLY_VERBS.get(record.action, 'changed')} {subject}")
     written_count = len(record.documents) - len(record.deleted) if count == len(resources) else count
@@ -217,12 +230,13 @@ def _record_apply(draft: TimelineUpdate, record: AuditRecord) -> None:
     draft.save(event, record.wall_time_s, steps, summary)
 
 
-def _record_verdict(draft: TimelineUpdate, record: AuditRecord) -> None:
+def _record_verdict(draft: TimelineUpdate, record: AuditRecord, world: World) -> None:
     event = draft.event(
         f"audit {record.sequence} {record.wall_time_s}", EventKind.APPLY, record.wall_time_s, ()
     )
     text = record.append_reason_to(f"The verdict on audit record {record.watched} is {record.verdict}")
-    draft.save(event.with_added_services(record.broken), record.wall_time_s, [text])
+    event = _with_affected(event.with_added_services(record.broken), record.affects, world)
+    draft.save(event, record.wall_time_s, [text])
 
 
 def _active_cluster_event(draft: TimelineUpdate, record: AuditRecord) -> StoredEvent:

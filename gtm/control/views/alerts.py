@@ -25,7 +25,7 @@ from gtm.control.views.readiness import readiness_metrics
 from gtm.control.views.recent_changes import recent_changes_of
 from gtm.control.views.sampling import MAX_PAUSE_S, PAUSE_FACTOR, is_small_state
 from gtm.incidents.compute import compute_activity, compute_incidents
-from gtm.incidents.dns import remember_removed_hosts
+from gtm.incidents.dns import remember_removed_hosts, remember_unexported_hosts
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.resources import routing_findings
 from gtm.incidents.shutdowns import services_shut_down
@@ -53,6 +53,7 @@ class IncidentTracker:
         self._inputs: tuple[World, RoutingPlan, LocalProcessHealth] | None = None
         self._findings: list[Finding] = []
         self._removed_hosts: Mapping[DnsName, ServiceName] = {}
+        self._unexported_hosts = frozenset[DnsName]()
         self._reuse_until = 0.0
         self._lock = threading.Lock()
 
@@ -101,8 +102,14 @@ class IncidentTracker:
             ):
                 if last_inputs and last_inputs[1] is not plan:
                     self._removed_hosts = remember_removed_hosts(self._removed_hosts, last_inputs[1], plan)
+                    self._unexported_hosts = remember_unexported_hosts(
+                        self._unexported_hosts, self._removed_hosts, last_inputs[0], world
+                    )
                 with_history = replace(
-                    facts, previous_incidents=self._incidents, service_by_removed_host=self._removed_hosts
+                    facts,
+                    previous_incidents=self._incidents,
+                    service_by_removed_host=self._removed_hosts,
+                    unexported_hosts=self._unexported_hosts,
                 )
                 self._incidents = compute_incidents(world, plan, with_history)
                 self._inputs = world, plan, facts

@@ -6,7 +6,7 @@ All of these fields are optional, because stored records may lack them.
 
 import hashlib
 import json
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import replace
 
 import msgspec
@@ -16,8 +16,8 @@ from gtm.control.writes.audit_log import unpack_previous_values
 from gtm.control.writes.undone_versions import without_sync_record
 from gtm.model.document import Document
 from gtm.model.hosts.ownership import SYNC_SOURCE
-from gtm.model.ids import DnsName, DocumentKey, PlanTime, ServiceName
-from gtm.model.recent_changes import ChangeRecord, ChangeSource, RecentChange, UndoState
+from gtm.model.ids import DnsName, DocumentKey, PlanTime
+from gtm.model.recent_changes import KINDS_WITH_HOSTS, ChangeRecord, ChangeSource, RecentChange, UndoState
 from gtm.model.world import World
 from gtm.runtime.supervision import log_and_suppress
 from gtm.store.codec import decode_or_none, parse_store_key
@@ -30,10 +30,12 @@ VERDICT_ACTION = "change-verdict"
 
 class _StoredSpec(msgspec.Struct):
     hosts: tuple[DnsName, ...] = ()
+    hostnames: tuple[DnsName, ...] = ()
+    origin: DnsName = ""
 
 
 class _StoredResource(msgspec.Struct):
-    """Only a service's hosts. Validating whole resources would block the event loop."""
+    """Only a resource's names. Validating whole resources would block the event loop."""
 
     spec: _StoredSpec
 
@@ -92,6 +94,7 @@ def within_limits(changes: Mapping[int, RecentChange], now: PlanTime) -> dict[in
 
 def _change_of(record: ChangeRecord, revision: int) -> RecentChange:
     source = ChangeSource.SYNC if record.synced else ChangeSource.API
+    specs = _previous_specs(record)
     return RecentChange(
         record=record.sequence,
         action=record.action,
@@ -107,19 +110,36 @@ def _change_of(record: ChangeRecord, revision: int) -> RecentChange:
         undoes=record.undoes,
         undo_request=record.undo_request,
         undo_state=UndoState.WATCHING if record.undo_request else None,
-        previous_hosts=tuple(_previous_hosts(record)),
+        previous_hosts=tuple(
+            (host, name) for kind, name, spec in specs or () if kind == "GlobalService" for host in spec.hosts
+        ),
+        previous_names=None
+        if specs is None
+        else tuple(name for kind, _, spec in specs for name in _names(kind, spec)),
     )
 
 
-def _previous_hosts(record: ChangeRecord) -> Iterator[tuple[DnsName, ServiceName]]:
-    if not any(name.startswith("GlobalService/") for name in record.documents):
-        return
+def _previous_specs(record: ChangeRecord) -> list[tuple[str, str, _StoredSpec]] | None:
+    """Return the kind, name and spec of each replaced resource with names, or None if they are unknown."""
+    if not any(name.startswith(KINDS_WITH_HOSTS) for name in record.documents):
+        return []
     try:
         values = unpack_previous_values(record.before)
     except ValueError:
-        return
+        return None
+    specs = []
     for key, value in values.items():
         parsed = parse_store_key(key)
         kind, *name = (parsed and parsed.variable_segments) or ("",)
-        if kind == "GlobalService" and (stored := decode_or_none(value, _StoredResource)):
-            yield from ((host, "/".join(name)) for host in stored.spec.hosts)
+        if f"{kind}/" in KINDS_WITH_HOSTS and value is not None:
+            if (stored := decode_or_none(value, _StoredResource)) is None:
+                return None
+            specs.append((kind, "/".join(name), stored.spec))
+    return specs if values else None
+
+
+def _names(kind: str, spec: _StoredSpec) -> tuple[DnsName, ...]:
+    """A Gateway, and a route without hosts of its own, can provide any name."""
+    if origin := spec.origin.rstrip("."):
+        return origin, f"*.{origin}"
+    return spec.hosts if kind == "GlobalService" else spec.hosts or spec.hostnames or ("*",)

@@ -64,6 +64,8 @@ class ResponseCache:
         self.saw_valid_cookie = False
         self.removed_name_queries: dict[bytes, int] = {}
         """The address queries that got no answer, for each lowercase name that the supervisor watches."""
+        self.is_queried_by_new_name: dict[bytes, bool] = {}
+        """Whether each new name that the supervisor watches has had a query. The names are lowercase."""
         self.set_table(table)
 
     def __len__(self) -> int:
@@ -149,6 +151,8 @@ class ResponseCache:
         variant.counter[0] += 1
         if self.removed_name_queries and entry.is_negative:
             self._count_removed_name_query(query, form.qtype)
+        if self.is_queried_by_new_name:
+            self._note_new_name_query(query)
         header, opt_start, opt = variant.frames[form.echoed_flags]
         if not options:
             return b"".join((query[:2], header, name, variant.body, opt))
@@ -265,6 +269,8 @@ class ResponseCache:
         if response is None:
             self.dropped += 1
             return b""
+        if self.is_queried_by_new_name:
+            self._note_new_name_query(query)
         label = ""
         result = response.lookup_result
         if result is not None and (result.answer or result.selection):
@@ -287,6 +293,11 @@ class ResponseCache:
         name = query[12 : query.find(0, 12) + 1].lower()
         if name in self.removed_name_queries and qtype in (RRType.A, RRType.AAAA):
             self.removed_name_queries[name] += 1
+
+    def _note_new_name_query(self, query: bytes) -> None:
+        name = query[12 : query.find(0, 12) + 1].lower()
+        if name in self.is_queried_by_new_name:
+            self.is_queried_by_new_name[name] = True
 
     def count_transfer(self, query: bytes) -> None:
         """Count a zone transfer, which gtm.dns.transfer answers."""

@@ -25,8 +25,9 @@ ServerOptionsJson = str
 class WorkerCommand(msgspec.Struct, frozen=True):
     """A supervisor command: status, load (from the attached file descriptor), serial, watch or quit.
 
-    `watch` replaces the removed `names` whose queries the worker counts. `share_poller` asks the worker to
-    send its epoll descriptor over the attached socket, and `share_sockets` its listening sockets.
+    `watch` replaces the removed `names` and the `new_names` whose queries the worker counts. `share_poller`
+    asks the worker to send its epoll descriptor over the attached socket, and `share_sockets` its listening
+    sockets.
 
     A worker that holds queries answers them at `load` or `stop_holding`. Until then, `load_unchecked` gives
     it a table for static records and for the steered `names` that have no checks.
@@ -36,6 +37,7 @@ class WorkerCommand(msgspec.Struct, frozen=True):
     serial: int = 0
     """The answer table's new SOA serial, for the command `serial`."""
     names: tuple[bytes, ...] = ()
+    new_names: tuple[bytes, ...] = ()
 
 
 class WorkerStatus(msgspec.Struct, frozen=True):
@@ -77,5 +79,7 @@ class WorkerStatus(msgspec.Struct, frozen=True):
     """An error message that lists the missing private keys."""
     removed: tuple[NameAndQueryCount, ...] = ()
     """Each watched name and its queries since the last reply."""
+    new_names: tuple[tuple[bytes, bool], ...] = ()
+    """Each watched new name, and whether it has had a query."""
     dropped_log_lines: int = 0
     """The number of lines of standard output and error that could not be written."""

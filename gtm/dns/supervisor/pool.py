@@ -34,6 +34,7 @@ from gtm.dns.ipc.state_dir import (
 )
 from gtm.dns.protocol.tsig import TsigKeys
 from gtm.dns.supervisor.metrics import WorkerCounters
+from gtm.dns.supervisor.new_names import NewNames
 from gtm.dns.supervisor.other_workers import kill_after_grace, remove_set_aside_files, retire_other_workers
 from gtm.dns.supervisor.removed_names import RemovedNames
 from gtm.dns.supervisor.table_writer import TableSaver
@@ -107,6 +108,7 @@ class WorkerPool:
         ]
         self._counters = WorkerCounters(registry)
         self.removed_names = RemovedNames()
+        self.new_names = NewNames()
         self._starts = Gauge(
             "gtm_dns_worker_starts", "Times the worker was started.", ["slot"], registry=registry
         )
@@ -255,8 +257,8 @@ class WorkerPool:
             await self._saver.written()
             await self.notifier.on_table_published(table, self._load_tsig_keys())
 
-    async def sync_removed_names(self) -> None:
-        """Make the workers count the queries for `removed_names` now, instead of after their next check."""
+    async def sync_watched_names(self) -> None:
+        """Make the workers watch `removed_names` and `new_names` now, instead of after their next check."""
         if self._has_workers:
             await self.digests()
 
@@ -377,6 +379,7 @@ class WorkerPool:
         """Update metrics from a worker's status, and return a command if its table is out of date."""
         self._counters.add(worker_index, status)
         self.removed_names.add_queries(status.removed, time.monotonic())
+        self.new_names.note_queries(name for name, is_queried in status.new_names if is_queried)
         if status.secrets_fault and status.secrets_fault != self._secrets_error:
             _log.error("dns_secrets_refused", slot=worker_index, reason=status.secrets_fault)
         self._secrets_error = status.secrets_fault
@@ -391,9 +394,9 @@ class WorkerPool:
             return WorkerCommand("load")
         if status.serial != table.serial:
             return WorkerCommand("serial", table.serial)
-        watched = self.removed_names.watched
-        if tuple(name for name, _ in status.removed) != watched:
-            return WorkerCommand("watch", names=watched)
+        removed, new = self.removed_names.watched, self.new_names.watched(time.monotonic())
+        if (tuple(dict(status.removed)), tuple(dict(status.new_names))) != (removed, new):
+            return WorkerCommand("watch", names=removed, new_names=new)
         return None
 
     async def _sync_workers(self, table: AnswerTable, *, has_table_changed: bool) -> None:

@@ -207,7 +207,8 @@ class AnswerOutput:
             table = await self._edited_tables.get()
             names = await asyncio.to_thread(names_with_addresses, table)
             self._pool.removed_names.compare(names, time.monotonic())
-            await self._pool.sync_removed_names()
+            self._pool.new_names.compare(names.keys(), time.monotonic())
+            await self._pool.sync_watched_names()
 
     def _queue_edited_table(self, cycle: Cycle, table: AnswerTable) -> None:
         if self._compiled_cycle is None or self._compiled_cycle.world.documents is not cycle.world.documents:

@@ -13,14 +13,17 @@ import structlog
 
 from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.control.plan_time import is_plan_time_stopped
+from gtm.control.preview.undo import losses_in_use
+from gtm.control.views.outage import quorum_facts_of
 from gtm.control.views.recent_changes import RecentChangeLog
 from gtm.control.writes import transactions
 from gtm.control.writes.change_records import VERDICT_ACTION
-from gtm.control.writes.rollback import commit_rollback, prepare_rollback
+from gtm.control.writes.rollback import PreparedRollback, commit_rollback, prepare_rollback
 from gtm.incidents.undo_machine import UndoStep, advance
+from gtm.incidents.wording import abbreviate_names
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite, StoreUnavailable
 from gtm.model.recent_changes import RecentChange, UndoState
-from gtm.runtime.supervision import TaskSupervisor
+from gtm.runtime.supervision import TaskSupervisor, log_and_suppress
 from gtm.store import keys
 from gtm.store.protocol import Compare, Put
 from gtm.store.ranges import read_entry
@@ -74,12 +77,12 @@ async def _take_step(manager: Manager, log: RecentChangeLog, record: int) -> Non
     changes = await log.refresh()
     change = next((each for each in changes if each.record == record), None)
     step = _due_step(manager, change, changes) if change else None
-    if step is None:
+    if change is None or step is None:
         return
     if step.state is UndoState.UNDONE:
         step = await _undo(manager, record, step, guard)
     if step.state is not UndoState.UNDONE:
-        actor, details = _actor(manager, step), _audit_details(record, step)
+        actor, details = _actor(manager, step), _audit_details(record, step) | {"affects": change.services}
         await transactions.commit(manager.store, manager.world, *guard, actor, VERDICT_ACTION, details)
     _log.info("change_verdict", record=record, verdict=step.state.value, reason=step.detail)
     await log.refresh()
@@ -92,6 +95,12 @@ async def _undo(manager: Manager, record: int, step: UndoStep, guard: _Guard) ->
         if prepared.undone_by:
             return UndoStep(UndoState.UNKNOWN, f"record {prepared.undone_by} reversed it before a verdict")
         if not (obstacles := prepared.failed_checks):
+            if harm := await _harm_of(manager, prepared):
+                names = abbreviate_names(step.broken_services)
+                fix = f"Correct only the part of record {record} that affects {names}"
+                return UndoStep(
+                    UndoState.NOT_UNDONE, f"{step.detail}, but {harm}. {fix}", step.broken_services
+                )
             await commit_rollback(
                 manager,
                 prepared,
@@ -104,6 +113,25 @@ async def _undo(manager: Manager, record: int, step: UndoStep, guard: _Guard) ->
         obstacles = str(error).splitlines()
     detail = f"{step.detail}, but the undo was rejected: {'; '.join(obstacles[:3])}"
     return UndoStep(UndoState.NOT_UNDONE, detail, step.broken_services)
+
+
+async def _harm_of(manager: Manager, prepared: PreparedRollback) -> str:
+    """Return why the undo itself could fail clients, or "" if its preview shows no such loss."""
+    with log_and_suppress("preview_failed") as outcome:
+        losses = await asyncio.to_thread(
+            losses_in_use,
+            manager.world,
+            prepared.plan.documents_to_write,
+            prepared.plan.keys_to_delete,
+            manager.plan,
+            quorum_facts_of(manager).observes_by_default,
+        )
+        return (
+            f"the undo would remove something that clients may use ({'; '.join(losses[:3])})"
+            if losses
+            else ""
+        )
+    return f"the preview of the undo failed ({outcome.error})"
 
 
 def _actor(manager: Manager, step: UndoStep) -> transactions.Actor:

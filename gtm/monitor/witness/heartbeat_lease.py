@@ -68,6 +68,7 @@ class HeartbeatLease:
         """Returns an alert for each of this process's background tasks that failed recently."""
         self.dns_listeners: tuple[tuple[str, int], ...] = ()
         """The addresses on which this process serves DNS."""
+        self.unqueried_names: Callable[[], tuple[str, ...]] = tuple
         self.removed_names: Callable[[], dict[str, int]] = dict
         """Returns the queries for each name that this DNS node has stopped answering."""
         self.empty_signals: Callable[[], dict[str, str]] = dict
@@ -211,6 +212,7 @@ class HeartbeatLease:
             task_alerts=tuple(map(str, task_alerts)) or UNSET,
             task_alert_kinds=tuple(as_alert(alert).kind.value for alert in task_alerts) or UNSET,
             dns_listeners=self.dns_listeners or UNSET,
+            unqueried_names=self.unqueried_names() or UNSET,
             removed_names=self.removed_names() or UNSET,
             empty_signals=self.empty_signals() or UNSET,
             pods_without_sidecar=self.pods_without_sidecar() or UNSET,

@@ -1,10 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Which changes become which timeline events, whichever manager sees them."""
 
+from types import SimpleNamespace
+from unittest.mock import patch
+
 import msgspec
 import pytest
+from aiohttp.test_utils import make_mocked_request
 from msgspec.structs import replace
 
+from gtm.api.handlers.timeline import TimelineReads
 from gtm.api.routes import ROUTES
 from gtm.control.timeline.events import (
     MAX_AGE_S,
@@ -309,3 +314,29 @@ async def test_a_relapse_is_listed_above_the_events_before_it(managers):
     await fail(2040)
     failover, apply = newest_first((await TimelineReader(managers.store).read()).events_by_id.values())
     assert (failover.kind, texts(apply)) == ("failover", ["DnsZone/shop was written"])
+
+
+@pytest.mark.parametrize("record", [{"documents": ["VirtualService/shop/web"]}, {"watched": 1}])
+@pytest.mark.parametrize(
+    ("affects", "is_marked"),
+    [
+        ({"services": ["shop/web"]}, True),
+        ({"namespaces": ["shop"]}, True),
+        ({"fleet": True}, True),
+        (None, True),
+        ({"services": ["shop/cart"]}, False),
+        ({"namespaces": ["mail"]}, False),
+        ({}, False),
+    ],
+)
+async def test_a_service_lists_only_the_changes_that_affect_it(managers, record, affects, is_marked):
+    await managers.audit("apply", affects=affects, **record)
+    await managers.see(later(HEALTHY, 1))
+    reads = TimelineReads(SimpleNamespace(store=managers.store, plan=compute_plan(HEALTHY)[0]))
+
+    async def count(query):
+        response = await reads.timeline(make_mocked_request("GET", f"/timeline{query}"))
+        return len(msgspec.json.decode(response.body)["events"])
+
+    with patch("gtm.api.handlers.timeline.time", SimpleNamespace(time=lambda: managers.now)):
+        assert (await count(""), await count("?service=shop/web")) == (1, is_marked)

@@ -1,20 +1,27 @@
 # SPDX-License-Identifier: Apache-2.0
 """The incident of a removed name lists the service that had the name, and no other service's change."""
 
+import json
+
 import pytest
 from msgspec.structs import replace
 
 from gtm.control.writes.audit_log import pack_previous_values
 from gtm.control.writes.change_records import with_record
 from gtm.incidents.compute import compute_incidents
-from gtm.incidents.dns import remember_removed_hosts
+from gtm.incidents.dns import remember_removed_hosts, remember_unexported_hosts
 from gtm.incidents.facts import LocalProcessHealth
+from gtm.incidents.removed_names import names_removed_by
 from gtm.model.affected_services import AffectedServices
+from gtm.model.ids import DocumentKey, ServiceKey
+from gtm.model.persistent_map import Map
 from gtm.model.recent_changes import ChangeRecord
+from gtm.model.report import Exposure
 from gtm.model.vote import WitnessHeartbeat
 from gtm.store import codec, keys
 from tests.support.gateway_world import service_document
 from tests.support.request_streams import CART, UNKNOWN_HOST, WEB, Streams, calls
+from tests.support.tables import rows
 
 HOST = "cart.example.com"
 
@@ -108,3 +115,50 @@ def test_the_advice_undoes_every_mistake_that_removed_a_missed_name(is_first_int
 
 def test_unreadable_previous_values_name_no_service():
     assert removed_name([replace(edit(1, 2900, CART, HOST), before="?")]).services == ()
+
+
+def zone_change(record, previous_origin=None):
+    """The audit record of a change to a zone. Without a previous origin, it creates the zone."""
+    previous = previous_origin and json.dumps({"spec": {"origin": previous_origin}}).encode()
+    key = DocumentKey("DnsZone", "", "example")
+    before = pack_previous_values({keys.document(key): previous})
+    return ChangeRecord(sequence=record, plan_time=2900, documents=(str(key),), before=before)
+
+
+@rows(
+    ("change", "is_suspect"),
+    {
+        "the creation of the zone": (zone_change(1), False),
+        "an edit of the zone": (zone_change(1, "example.com"), True),
+        "an edit of another zone": (zone_change(1, "example.org"), False),
+        "an edit of another service": (edit(1, 2900, WEB, "web.example.com"), False),
+        "an edit of the service that had the name": (edit(1, 2900, CART, HOST), True),
+        "a bulk change": (replace(edit(1, 2900, WEB, "web.example.com"), before="", bulk="id"), True),
+    },
+)
+def test_only_a_change_whose_resources_had_the_name_is_a_suspect(change, is_suspect):
+    assert ("`gtm rollback 1`" in removed_name([change]).next_step) is is_suspect
+    world = Streams().fleet.world()
+    node = WitnessHeartbeat(instance="dns", sequence=1, removed_names={HOST: 9})
+    world = world.evolve(heartbeats=world.heartbeats.set("dns", node))
+    assert names_removed_by(world, with_record({}, change, 1)[1]) == ([HOST] if is_suspect else [])
+
+
+def test_a_rollback_that_removed_the_name_is_named_instead_of_an_edit_of_the_zone():
+    records = [zone_change(1, "example.com"), edit(2, 2910, CART, "old"), edit(3, 2920, CART, HOST, undoes=2)]
+    assert removed_name(records).next_step.startswith("Check the recent change: audit record 3 ")
+
+
+def test_a_host_that_the_clusters_stopped_exporting_blames_no_change():
+    after = Streams().fleet.world()
+    key = ServiceKey.parse(CART)
+    exporting = Map({"us": replace(after.services[key]["us"], exposure=Exposure(hosts=(HOST,)))})
+    before = after.evolve(services=after.services.set(key, exporting))
+    unexported = remember_unexported_hosts(frozenset(), {HOST: CART}, before, after)
+    records = [zone_change(1, "example.com"), edit(2, 2910, CART, "old.example.com")]
+    incident = removed_name(records, service_by_removed_host={HOST: CART}, unexported_hosts=unexported)
+    assert incident.summary == f"the clusters stopped exporting {HOST}, but clients still ask for it"
+    assert incident.next_step.startswith(f"To serve {HOST} again, restore the host in its Ingress")
+    assert remember_unexported_hosts(unexported, {HOST: CART}, after, after) == {HOST}
+    assert remember_unexported_hosts(unexported, {HOST: CART}, after, before) == set()
+    assert remember_unexported_hosts(frozenset(), {HOST: CART}, after, after.evolve(services=Map())) == set()

@@ -1,0 +1,56 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Finds what an automatic undo would take away from clients. Pure.
+
+Invariant: a name or destination counts as unused only if gtm has measured that.
+"""
+
+from collections.abc import Collection, Sequence
+
+from gtm.control.preview.losses import Loss, LossKind, describe_loss, requests_per_second
+from gtm.control.preview.warnings import preview
+from gtm.model.document import Document
+from gtm.model.ids import DnsName, DocumentKey, ServiceName
+from gtm.model.plan import RoutingPlan
+from gtm.model.world import World
+from gtm.routing.calls import response_samples, uncounted_clusters
+
+
+def losses_in_use(
+    world: World,
+    documents_to_write: Sequence[Document],
+    keys_to_delete: Collection[DocumentKey],
+    current_plan: RoutingPlan | None = None,
+    observe_by_default: bool = False,
+) -> list[str]:
+    """Return a clause for each loss of a name that clients may use, or of a destination that may serve."""
+    steps = preview(world, documents_to_write, keys_to_delete, current_plan, observe_by_default)
+    unused = _unused_names(world)
+    return [describe_loss(loss) for step in steps for loss in step.losses if _is_in_use(world, loss, unused)]
+
+
+def _is_in_use(world: World, loss: Loss, unused_names: set[DnsName]) -> bool:
+    if unused_names.issuperset(loss.hosts):
+        return False
+    return loss.kind is LossKind.DNS_ANSWERS or _may_serve_calls(world, loss.service)
+
+
+def _unused_names(world: World) -> set[DnsName]:
+    """Return the new names that no DNS node was asked for. Providers and secondaries report no queries."""
+    by_node = [
+        set(heartbeat.unqueried_names or ())
+        for heartbeat in world.heartbeats.values()
+        if "dns" in (heartbeat.roles or ())
+    ]
+    origins = [publication.spec.zone for publication in world.dns_publications()]
+    origins += [zone.spec.origin for zone in world.dns_zones() if zone.spec.transfer]
+    served_elsewhere = tuple(f".{origin.rstrip('.')}" for origin in origins)
+    names = set.intersection(*by_node) if by_node else ()
+    return {name for name in names if not f".{name}".endswith(served_elsewhere)}
+
+
+def _may_serve_calls(world: World, service: ServiceName) -> bool:
+    if uncounted_clusters(world):
+        return True
+    if samples := response_samples(world).get(service):
+        return any(sample.successes for sample in samples.values())
+    return requests_per_second(world, {service}).get(service, 0.0) > 0
