@@ -318,9 +318,11 @@ class AgentLocalComponents:
         return self._missed_pods.pod_names if self._missed_pods else ()
 
     def alerts(self) -> list[str]:
-        file_alerts = self.source.alerts() if isinstance(self.source, StaticSource) else []
+        source_alerts = (
+            self.source.alerts() if isinstance(self.source, StaticSource | KubernetesSource) else []
+        )
         certificate_alerts = self._certificates.alerts() if self._certificates else []
-        return [*file_alerts, *certificate_alerts, *self.observer.alerts()]
+        return [*source_alerts, *certificate_alerts, *self.observer.alerts()]
 
     def services_with_refused_ports(self) -> tuple[str, ...]:
         return tuple(sorted({*self._refused_ports.services(), *self._ejected_ports.services()}))

@@ -39,6 +39,7 @@ _HARMLESS_KINDS = {
     "rollout-paused",
     "rollout-rolled-back",
     "resource-warning",
+    "service-unmatched",
     "signal-empty",
 }
 """Incidents that neither block nor abort a drill. Admission checks ramps, rollouts and the drill's plan."""

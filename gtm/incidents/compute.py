@@ -49,6 +49,7 @@ from gtm.incidents.takeover import takeover_incidents
 from gtm.incidents.takeover_conflict import takeover_conflict_incidents
 from gtm.incidents.targets import target_incidents
 from gtm.incidents.undone_changes import undo_incidents
+from gtm.incidents.unmatched_services import unmatched_service_incidents
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Activity, Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan
@@ -83,6 +84,7 @@ _PER_SERVICE_KINDS = frozenset(
         "target-unresolved",
         "service-errors",
         "service-missing",
+        "service-unmatched",
         "client-errors",
         "resource-warning",
         "rollout-paused",
@@ -121,6 +123,7 @@ def compute_incidents(
         *stored(target_incidents(world, plan)),
         *stored(refused_port_incidents(world, plan)),
         *stored(unresolved_parent_incidents(world)),
+        *stored(unmatched_service_incidents(world)),
         *stored(rollout_incidents(world)),
         *stored(undo_incidents(world, plan, process_facts.recent_changes)),
         *stored(recovery_incidents(world, Observer(process_facts.process_name, process_facts.unix_time_s))),

@@ -238,9 +238,22 @@ def _heartbeat_problems(
             f"See the log of {process_name}.",
             server,
         )
+    yield from _task_problems(process_name, heartbeat)
+
+
+def _task_problems(process_name: str, heartbeat: WitnessHeartbeat) -> Iterator[_HeartbeatProblem]:
     kinds = iter(heartbeat.task_alert_kinds or ())
     for text in heartbeat.task_alerts or ():
         alert = stored_alert(text, next(kinds, ""))
+        if alert.kind is AlertKind.KUBERNETES:
+            yield _HeartbeatProblem(
+                "kubernetes-unreadable",
+                process_name,
+                f"the agent of {process_name} {alert}",
+                "Its reports may be out of date, so gtm could miss a failure or a new host there.",
+                f"Check the API server of {process_name}, and the agent's ClusterRole and its binding.",
+            )
+            continue
         summary = f"{process_name if heartbeat.roles else f'the agent of {process_name}'}: {alert}"
         yield _HeartbeatProblem(
             "process-fault",

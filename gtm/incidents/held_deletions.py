@@ -9,11 +9,11 @@ from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.sync_record import CONFIRM_DELETION, Copy, deleted_copy
 from gtm.model.world import World
 
-_EFFECT = "Routing differs from Git: what was deleted there stays in effect."
+_EFFECT = "Routing differs from Git: no cluster has the objects, but their resources stay in effect."
 
 
 def held_deletion_incidents(world: World) -> Iterator[Incident]:
-    """Yield an incident for each held mass deletion, and for each resource that another check keeps."""
+    """Yield an incident for each held deletion, and for each resource that another check keeps."""
     held: dict[str, dict[DocumentKey, Copy]] = {}
     for key, document in world.documents.items():
         if (copy := deleted_copy(document.metadata.annotations)) is None:
@@ -32,7 +32,7 @@ def _held(digest: str, copies: dict[DocumentKey, Copy]) -> Incident:
         id=f"deletion-held/{digest}",
         kind="deletion-held",
         severity=IncidentSeverity.WARNING,
-        summary=f"the mass deletion {digest} is held: {abbreviate_names([str(key) for key in copies])}",
+        summary=f"the deletion {digest} is held: {abbreviate_names([str(key) for key in copies])}",
         services=tuple(service for key in copies for service in _services(key)),
         effect=_EFFECT,
         reaction=f"It was confirmed, but another safety check failed. {as_sentence(failures[0])}"

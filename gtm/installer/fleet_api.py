@@ -152,7 +152,9 @@ class FleetApi:
                 response = await client.post("overrides", {**_drain_request(cluster_name), "dry_run": True})
                 if reasons := "; ".join(response["refused"]):
                     raise GuardRefused(
-                        f"cluster {cluster_name} cannot be drained: {reasons}. Nothing was changed."
+                        f"cluster {cluster_name} cannot be drained: {reasons}. Nothing was changed.\n"
+                        "First run those services in another cluster with enough healthy endpoints, or stop "
+                        "exporting them. With --force, the cluster is removed and their clients can fail."
                     )
 
         await self._call(check)
@@ -198,17 +200,25 @@ class FleetApi:
 
         await self._call(deregister)
 
-    async def check_removal(self, cluster_name: str, *, force: bool, wait: bool = True) -> None:
+    async def check_removal(
+        self, cluster_name: str, *, force: bool, wait: bool = True, may_be_in_git: bool = False
+    ) -> None:
         """Raise GuardRefused while a single-active record names the cluster, or its overrides are locked.
 
         Without `wait`, a failed request is no error, because the run may be the managers' repair.
+        With `may_be_in_git`, other clusters may still sync the Cluster resource.
         """
 
         async def check(client: ApiClient) -> None:
             try:
                 await _forget(client, cluster_name, force=force, dry_run=True)
             except GuardRefused as error:
-                raise GuardRefused(f"{error}\nCluster {cluster_name} stays in the fleet.") from None
+                synced = (error.by_resource or {}).get(f"Cluster/{cluster_name}")
+                lines = [line for line in str(error).splitlines() if not (may_be_in_git and line == synced)]
+                if lines:
+                    lines.append(f"Cluster {cluster_name} stays in the fleet.")
+                    raise GuardRefused("\n".join(lines)) from None
+                self.progress(f"{cluster_name} is still in Git. Remove it there before a real run.")
 
         if wait:
             await self._call(check)

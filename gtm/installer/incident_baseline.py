@@ -21,6 +21,7 @@ _UNRELATED_KINDS = frozenset(
         "route-parent-unresolved",
         "server-certificate-expiring",
         "service-missing",
+        "service-unmatched",
         "version-too-old",
     }
 )

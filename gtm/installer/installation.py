@@ -78,6 +78,7 @@ class FleetApplyOptions:
     stop_after: FleetApplyStage | None = None
     wait_for_ready: bool = True
     force: bool = False
+    dry_run: bool = False
     forgotten_clusters: frozenset[str] = frozenset()
     accepted_causes: frozenset[str] = frozenset()
 
@@ -235,7 +236,9 @@ async def inspect_fleet(
     installation = await plan_installation(fleet, options, api, progress, down_clusters)
     for member in installation.pending_removals:
         force = options.force and member.name not in options.forgotten_clusters
-        await api.check_removal(member.name, force=force, wait=installation.is_gitops)
+        await api.check_removal(
+            member.name, force=force, wait=installation.is_gitops, may_be_in_git=options.dry_run
+        )
     return installation
 
 

@@ -141,7 +141,8 @@ def _warn_of_removed_clusters(
             names.add(member.name)
             progress(
                 f"warning: {member.name} left the fleet file, but is still part of the fleet. Before you "
-                "uninstall it, remove it with `gtm fleet apply --stop-after identities`. "
+                "commit, check its removal with `gtm fleet apply --stop-after identities --dry-run`. "
+                "After the sync, run that command without --dry-run, and only then uninstall the cluster. "
                 f"If it is lost, add `--forget {member.name}`."
             )
     for path in sorted((output_dir / "clusters").iterdir()):

@@ -38,6 +38,7 @@ _log = structlog.get_logger()
 WATCH_S = 300
 """The server ends a watch after this time, and the next watch resumes from its last revision."""
 FIRST_WAIT_S, _MAX_WAIT_S = 0.1, 5.0
+LASTING_FAILURE_S = 30.0
 
 
 MAX_MISSING_FRACTION, MAX_MISSING_COUNT = 0.3, 3
@@ -127,6 +128,8 @@ class Informer(Generic[DecodedObjectT]):
         self._revision = ""
         self._backoff = Backoff(FIRST_WAIT_S, _MAX_WAIT_S, sleep=sleep)
         self._last_cause = ""
+        self._failure: tuple[float, str] | None = None
+        """The loop time of the first of the current failures, and the reason for the latest."""
         self._events = metrics.events.labels(resource.kind_name)
         self._lists = metrics.lists.labels(resource.kind_name)
         self._errors = metrics.errors.labels(resource.kind_name)
@@ -144,6 +147,13 @@ class Informer(Generic[DecodedObjectT]):
     def path(self) -> str:
         """The collection, in the version that the API server serves."""
         return self._paths[0]
+
+    def lasting_failure(self) -> str:
+        """Return why the objects have been out of date for longer than an API server's restart, or ''."""
+        if self._failure is None or (self._resource.may_be_forbidden and not self.is_served):
+            return ""
+        since, reason = self._failure
+        return reason if asyncio.get_running_loop().time() - since >= LASTING_FAILURE_S else ""
 
     async def run(self) -> None:
         if self._undelivered:
@@ -316,7 +326,7 @@ class Informer(Generic[DecodedObjectT]):
             _log.info(
                 "kubernetes_followed", kind=self._resource.kind_name, objects=len(self._resource_versions)
             )
-        self.state = InformerState.FOLLOWING
+        self.state, self._failure = InformerState.FOLLOWING, None
         self._using_last_known.set(0)
 
     def _record_failure(self, state: InformerState, reason: str) -> None:
@@ -330,6 +340,8 @@ class Informer(Generic[DecodedObjectT]):
             kind = self._resource.kind_name
             _log.warning("kubernetes_held", kind=kind, held=object_count, state=state.value, reason=reason)
         self.state, self._last_cause = state, cause
+        since = self._failure[0] if self._failure else asyncio.get_running_loop().time()
+        self._failure = None if state is InformerState.ABSENT else (since, reason)
 
 
 class _MinimalMetadata(msgspec.Struct, rename="camel"):

@@ -10,6 +10,8 @@ class AlertKind(StrEnum):
     """The subject is the path of an invalid resource file."""
     GEOIP_FILE = "geoip-file"
     """The GeoIP file is unusable, as opposed to its reader."""
+    KUBERNETES = "kubernetes"
+    """An agent cannot follow its cluster's objects."""
     NAME_SERVERS_DIFFER = "name-servers-differ"
     """The subject is the service."""
     SECONDARY = "secondary"

@@ -85,6 +85,11 @@ def index_host_claims(world: World, previous: HostClaimIndex | None) -> HostClai
             if not by_host[host]:
                 del by_host[host]
             changed_hosts.add(host)
+    for key in reported | _services_with_changed_rotation(world, old):
+        # A move to a successor waits for the health, the overrides and the failbacks of both services.
+        for host in [host for host in by_service.get(key, ()) if len(by_host[host]) > 1]:
+            by_host[host] = dict(by_host[host])
+            changed_hosts.add(host)
     if not changed_hosts:
         return replace(previous, world=world)
     claims_by_host = by_host.finish()
@@ -97,6 +102,13 @@ def index_host_claims(world: World, previous: HostClaimIndex | None) -> HostClai
         foreign_hosts=previous.foreign_hosts,
     )
     return _with_foreign_hosts(index, changed_hosts | below)
+
+
+def _services_with_changed_rotation(world: World, old: World) -> set[ServiceKey]:
+    ids = changed_keys(world.overrides, old.overrides)
+    overrides = [state.overrides[name] for state in (world, old) for name in ids if name in state.overrides]
+    scoped = {ServiceKey.parse(override.service) for override in overrides if override.service}
+    return scoped | changed_keys(world.service_ledgers, old.service_ledgers)
 
 
 def _hosts_below(

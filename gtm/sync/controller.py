@@ -30,6 +30,7 @@ from gtm.sync.copies import SyncContext
 from gtm.sync.deletions import Deleter
 from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused
 from gtm.sync.object_cache import KindAvailability, ObjectCache, SyncedKind
+from gtm.sync.orphans import with_held_orphans
 from gtm.sync.prunes import Prune, unfinished_prunes
 from gtm.sync.reconcile import (
     IN_EFFECT,
@@ -38,6 +39,7 @@ from gtm.sync.reconcile import (
     SyncDiff,
     compute_sync_diff,
     key_of,
+    rejection,
     source_of,
 )
 from gtm.sync.rollouts import (
@@ -209,7 +211,9 @@ class SyncController:
             being_pruned={key for prune in self._prunes for key in prune.keys},
             was_member=self._was_member,
         )
-        return compute_sync_diff(manifests, stored, self._source_cluster, served_kinds, context)
+        return with_held_orphans(
+            compute_sync_diff(manifests, stored, self._source_cluster, served_kinds, context)
+        )
 
     async def _reconcile(self) -> None:
         """Compare all objects with the stored resources, write the differences, and update each status."""
@@ -394,7 +398,7 @@ class SyncController:
             await self._apply(writer, [document], is_watched=is_watched)
         except (ConfigError, GuardRefused) as error:
             if not is_watched:
-                return ObjectSyncResult(accepted=False, reason_code="Refused", message=str(error))
+                return rejection(document, str(error), writer.stored.values())
             result = await self._apply_one(writer, document, is_watched=False)
             if result.accepted:
                 reason = str(error).partition("\n")[0]
@@ -477,4 +481,10 @@ def _status_fields(
     if key.kind == "Cluster":
         return cluster_state(cluster_statuses, key.name)
     row = shares_by_service.get(f"{key.namespace}/{key.name}") if key.kind == "GlobalService" else None
-    return {**service_state(row["clusters"]), "hosts": row.get("hosts", ())} if row is not None else {}
+    if row is None:
+        return {}
+    return {
+        **service_state(row["clusters"]),
+        "hosts": row.get("hosts", ()),
+        "unmatched": row.get("unmatched"),
+    }

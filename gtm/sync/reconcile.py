@@ -48,6 +48,8 @@ class ObjectSyncResult:
     message: str
     yields_to_copy: bool = False
     """For a conflict, whether the version in effect is another cluster's copy."""
+    awaits_zone: bool = False
+    """For a rejection, whether a zone's `namespaces` cause it. The zone's change may not have synced yet."""
 
 
 IN_EFFECT = ObjectSyncResult(
@@ -72,6 +74,8 @@ class SyncDiff:
     """The held deletions that an annotation confirms, by digest."""
     conflicting: Mapping[DocumentKey, JsonObject] = field(default_factory=dict)
     """The copies that yield to another cluster's, in the form in which they would be stored."""
+    orphans: Mapping[DocumentKey, JsonObject] = field(default_factory=dict)
+    """The resources whose last copy was in a cluster that has been removed or rebuilt."""
 
 
 def plural_of(kind: str) -> str:
@@ -107,7 +111,9 @@ def compute_sync_diff(
         if key in duplicates and comparison.results.get(key) == IN_EFFECT:
             comparison.results[key] = _duplicate_result(manifest, duplicates[key])
     for key, resource in sorted(stored_by_key.items()):
-        if key not in oldest and key.kind in listed_kinds:
+        if key not in oldest and context and _has_outlived_its_clusters(resource, source_cluster, context):
+            comparison.orphans[key] = resource
+        elif key not in oldest and key.kind in listed_kinds:
             comparison.add_missing_object(key, resource)
     missing = {key: resource for key, resource in stored_by_key.items() if key not in oldest}
     return SyncDiff(
@@ -117,6 +123,7 @@ def compute_sync_diff(
         kept=comparison.kept,
         blocked=tuple(comparison.blocked),
         conflicting=comparison.conflicting,
+        orphans=comparison.orphans,
         confirmed=_confirmed_deletions(kubernetes_manifests, missing),
         to_watch=frozenset(
             key
@@ -152,6 +159,15 @@ def _has_left_fleet(
     return was_member and any(name in members for name, _ in copies)
 
 
+def _has_outlived_its_clusters(resource: JsonObject, cluster: str, context: SyncContext) -> bool:
+    """Return whether only former members have a copy, so that no cluster would ever delete the resource."""
+    members, copies = context.liveness_by_cluster, copies_of(resource)
+    return bool(members and copies) and all(
+        copy.in_fleet and not copy.held and name != cluster and name not in members
+        for name, copy in copies.items()
+    )
+
+
 def _removed(cluster: str) -> ObjectSyncResult:
     message = f"gtm ignores this object, because cluster {cluster} was removed from the fleet. Stop its sync"
     return ObjectSyncResult(accepted=False, reason_code=_CLUSTER_REMOVED, message=message)
@@ -183,6 +199,7 @@ class _Comparison:
         self.to_write: dict[DocumentKey, JsonObject] = {}
         self.to_delete: list[DocumentKey] = []
         self.conflicting: dict[DocumentKey, JsonObject] = {}
+        self.orphans: dict[DocumentKey, JsonObject] = {}
         self.blocked: list[DocumentKey] = []
         self.results: dict[DocumentKey, ObjectSyncResult] = {}
         self.kept: dict[DocumentKey, str] = {}
@@ -257,6 +274,8 @@ class _Comparison:
             self.kept[key] = f"its deletion is held with the digest {copy.held}"
         elif was_deleted:
             (self.blocked if copy and copy.blocked else self.to_delete).append(key)
+        elif copy and not others:
+            self.orphans[key] = stored
         else:
             self.kept[key] = "the cluster may have been rebuilt; apply the object again, or use `gtm delete`"
 
@@ -327,6 +346,19 @@ def source_of(stored_resource: JsonObject) -> str:
 
 def asks_to_adopt(manifest: JsonObject) -> bool:
     return annotations_of(manifest).get(ADOPT) == "true"
+
+
+def rejection(resource: JsonObject, message: str, stored_resources: Iterable[JsonObject]) -> ObjectSyncResult:
+    """Return the result of a write that the managers rejected."""
+    hosts = resource["spec"].get("hosts") or () if resource["kind"] == "GlobalService" else ()
+    zones = (each["spec"] for each in stored_resources if each["kind"] in ("DnsZone", "DnsPublication"))
+    awaits_zone = bool(hosts) and any(
+        f".{host}".endswith(f".{zone.get('origin') or zone['zone']}")
+        for zone in zones
+        if zone.get("namespaces") and key_of(resource).namespace not in zone["namespaces"]
+        for host in hosts
+    )
+    return ObjectSyncResult(accepted=False, reason_code="Refused", message=message, awaits_zone=awaits_zone)
 
 
 def _conflict(key: DocumentKey, source: str) -> ObjectSyncResult:

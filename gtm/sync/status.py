@@ -7,7 +7,8 @@ Pure. The inputs are responses of the managers' API and the current time.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import Literal
+from datetime import datetime, timedelta
+from typing import Literal, NamedTuple
 
 from gtm.model.document.status import ClusterSharePart, ConditionPart, DocumentStatus, GlobalServiceStatus
 from gtm.model.hosts.status import HostReason
@@ -24,12 +25,21 @@ WAITING = ObjectSyncResult(
 APPLYING = ObjectSyncResult(
     accepted=True, reason_code="Applying", message="this version is stored, and the managers are loading it"
 )
-_STALLING_REASONS = ("Invalid", "Refused")
+STALLED_AFTER = timedelta(minutes=2)
+"""How long an object waits for another object of its commit. Helm and Flux give up after five minutes."""
+_UNMATCHED = "Unmatched"
 _STALE_MESSAGE = "the managers or their etcd are unreachable, so the current state is unknown"
 _HOSTS_SERVED = "HostsServed"
 _MAX_FINDINGS = 20
 _MAX_HOSTS = 100
 _MAX_SUMMARY = 120
+
+
+class _Missing(NamedTuple):
+    """Why a valid object does not work as written. Another object of the same commit may still fix that."""
+
+    reason: str
+    message: str
 
 
 def render_status(
@@ -39,41 +49,46 @@ def render_status(
     hosts = status_fields.get("hosts", ())
     conditions = [accepted_condition(manifest, result, now_timestamp)]
     fields = {**status_fields, "observed_generation": generation_of(manifest)}
+    unmatched = fields.pop("unmatched", None) or ""
     model: type[DocumentStatus] = DocumentStatus
     if manifest.get("kind") == "GlobalService":
         model = GlobalServiceStatus
-        served, host_fields = _host_status(manifest, result, hosts, now_timestamp)
+        served, host_fields = _host_status(manifest, result, hosts, unmatched, now_timestamp)
         conditions += served
         fields |= host_fields
-    conditions += readiness_conditions(manifest, result, now_timestamp, hosts)
+    conditions += readiness_conditions(manifest, result, now_timestamp, _find_missing(hosts, unmatched))
     return model(conditions=tuple(conditions), **fields).model_dump(mode="json", by_alias=True)
 
 
 def readiness_conditions(
-    manifest: JsonObject, result: ObjectSyncResult, now_timestamp: str, hosts: Iterable[JsonObject] = ()
+    manifest: JsonObject, result: ObjectSyncResult, now_timestamp: str, missing: _Missing | None = None
 ) -> tuple[ConditionPart, ConditionPart]:
     """Return `Ready` and `Stalled`. Copies differ during every deployment, so their conflict blocks none."""
-    reason, message = result.reason_code, result.message
-    is_ready = (result.accepted and result != APPLYING) or result.yields_to_copy
-    is_stalled = reason in _STALLING_REASONS
+    if result.awaits_zone:
+        missing = _Missing(HostReason.NOT_ALLOWED.value, result.message)
+    reason, message = missing or (result.reason_code, result.message)
+    is_ready = not missing and ((result.accepted and result != APPLYING) or result.yields_to_copy)
+    ready = condition(manifest, READY, "True" if is_ready else "False", reason, message, now_timestamp)
+    is_stalled = not is_ready and result not in (APPLYING, WAITING)
+    if missing:
+        since = _waiting_since(manifest, reason) or now_timestamp
+        ready = ready.model_copy(update={"last_transition_time": since})
+        is_stalled = datetime.fromisoformat(now_timestamp) - datetime.fromisoformat(since) >= STALLED_AFTER
+    stalled: Literal["True", "False"] = "True" if is_stalled else "False"
+    return ready, condition(manifest, STALLED, stalled, reason, message if is_stalled else "", now_timestamp)
+
+
+def _waiting_since(manifest: JsonObject, reason: str) -> str | None:
+    """Return when this version began to wait for this reason. The status keeps that time through restarts."""
+    ready = _previous_condition(manifest, READY)
+    is_same = (ready.get("reason"), ready.get("observedGeneration")) == (reason, generation_of(manifest))
+    return ready["lastTransitionTime"] if is_same else None
+
+
+def _find_missing(hosts: Iterable[JsonObject], unmatched: str) -> _Missing | None:
     if forbidden := [host["message"] for host in hosts if host["reason"] == HostReason.NOT_ALLOWED]:
-        is_ready, is_stalled, reason, message = (
-            False,
-            True,
-            HostReason.NOT_ALLOWED.value,
-            "; ".join(forbidden),
-        )
-    return (
-        condition(manifest, READY, "True" if is_ready else "False", reason, message, now_timestamp),
-        condition(
-            manifest,
-            STALLED,
-            "True" if is_stalled else "False",
-            reason,
-            message if is_stalled else "",
-            now_timestamp,
-        ),
-    )
+        return _Missing(HostReason.NOT_ALLOWED.value, "; ".join(forbidden))
+    return _Missing(_UNMATCHED, unmatched) if unmatched else None
 
 
 def render_stale_status(manifest: JsonObject, now_timestamp: str) -> JsonObject:
@@ -108,12 +123,19 @@ def generation_of(manifest: JsonObject) -> int:
 
 
 def _host_status(
-    manifest: JsonObject, result: ObjectSyncResult, all_hosts: Iterable[JsonObject], now_timestamp: str
+    manifest: JsonObject,
+    result: ObjectSyncResult,
+    all_hosts: Iterable[JsonObject],
+    unmatched: str,
+    now_timestamp: str,
 ) -> tuple[list[ConditionPart], JsonObject]:
     """Return the condition and the fields that follow from the hosts."""
     hosts = sorted(all_hosts, key=lambda host: (host["served"], host["name"]))
     conditions, summary = [], result.reason_code
-    if unserved := [host for host in hosts if not host["served"]]:
+    if unmatched:
+        conditions.append(condition(manifest, _HOSTS_SERVED, "False", _UNMATCHED, unmatched, now_timestamp))
+        summary = f"Applies to nothing: {unmatched.partition('; ')[0]}"[:_MAX_SUMMARY]
+    elif unserved := [host for host in hosts if not host["served"]]:
         first, message = unserved[0], "; ".join(host["message"] for host in unserved)
         conditions.append(
             condition(manifest, _HOSTS_SERVED, "False", first["reason"], message, now_timestamp)
@@ -144,14 +166,7 @@ def condition(
     now_timestamp: str,
 ) -> ConditionPart:
     """Return a condition of the object. `lastTransitionTime` changes only with the condition's status."""
-    before: JsonObject = next(
-        (
-            entry
-            for entry in (manifest.get("status") or {}).get("conditions") or ()
-            if entry.get("type") == condition_type
-        ),
-        {},
-    )
+    before = _previous_condition(manifest, condition_type)
     return ConditionPart(
         type=condition_type,
         status=condition_status,
@@ -162,6 +177,11 @@ def condition(
         else now_timestamp,
         observed_generation=generation_of(manifest),
     )
+
+
+def _previous_condition(manifest: JsonObject, condition_type: str) -> JsonObject:
+    conditions = (manifest.get("status") or {}).get("conditions") or ()
+    return next((entry for entry in conditions if entry.get("type") == condition_type), {})
 
 
 def findings_by_document(

@@ -1087,7 +1087,8 @@ spec:
             type: object
             properties:
               conditions:
-                description: '`Accepted`, `Ready` and `Stalled`, and `HostsServed` if the service has hosts.'
+                description: '`Accepted`, `Ready` and `Stalled`, and `HostsServed` if the service has hosts or applies to
+                  nothing.'
                 type: array
                 items:
                   description: One condition, in the form of metav1.Condition.

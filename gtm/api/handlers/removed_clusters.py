@@ -42,11 +42,12 @@ class RemovedClusters:
             raise StoreUnavailable("etcd is unreachable, so the cluster's records may be out of date")
         store, world = self._manager.store, self._manager.world
         errors = list(removed_clusters.single_active_errors(world, name))
-        errors += removed_clusters.synced_copy_errors(world, name)
+        synced = {f"Cluster/{name}": error for error in removed_clusters.synced_copy_errors(world, name)}
+        errors += synced.values()
         if any(override.cluster == name for override in world.overrides.values()):
             errors += await override_lock_errors(store)
         if errors and not body.force:
-            raise GuardRefused("\n".join(errors))
+            raise GuardRefused("\n".join(errors)).about(synced)
         if not body.dry_run:
             require_reason(body.reason, "forgetting a cluster")
             await removed_clusters.forget_cluster(store, world, name, actor)

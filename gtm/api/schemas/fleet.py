@@ -224,6 +224,8 @@ class ShareRow(Struct):
     """The shares by cluster name."""
     hosts: tuple[HostRow, ...] = ()
     """The hosts that the service lists or that clusters report."""
+    unmatched: str = ""
+    """If the GlobalService applies to nothing, a message with the services that it may be meant for."""
 
 
 class ReturnRow(Struct):

@@ -32,6 +32,7 @@ from gtm.model.report import GatewayStatus, ServiceReport
 from gtm.model.vote import Vantage
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
+from gtm.policy.multicluster.unmatched_services import unmatched_services
 from gtm.recovery.switchover.observation import observe_groups
 from gtm.routing.answered_addresses import clusters_with_kept_addresses
 from gtm.routing.inputs.service import overrides_by_cluster, service_inputs_of
@@ -218,10 +219,12 @@ def share_views(world: World, plan: RoutingPlan, *, observe_by_default: bool = F
     """Return one row per service: its hosts, and each cluster's endpoints and share of the demand."""
     split = FleetTrafficSplits(world, plan)
     hosts = HostStatuses(world, cached_record_types, observe_by_default=observe_by_default)
+    unmatched = unmatched_services(world)
     return [
         {
             "service": name,
             "hosts": [host_row(status, service) for status in hosts.of(ServiceKey.parse(name))],
+            "unmatched": unmatched.get(ServiceKey.parse(name), ""),
             "clusters": _cluster_shares(
                 service,
                 split.shares(name),

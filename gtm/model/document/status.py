@@ -77,7 +77,7 @@ class GlobalServiceStatus(DocumentStatus):
     """Observed state of the GlobalService."""
 
     conditions: tuple[ConditionPart, ...] = ()
-    """`Accepted`, `Ready` and `Stalled`, and `HostsServed` if the service has hosts."""
+    """`Accepted`, `Ready` and `Stalled`, and `HostsServed` if the service has hosts or applies to nothing."""
     summary: str = ""
     """Whether the resource is accepted and DNS serves its hosts, on one line."""
     hosts: tuple[_HostStatusPart, ...] = Field(default=(), max_length=100)

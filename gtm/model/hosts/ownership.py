@@ -7,6 +7,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from gtm.model.document import GlobalService
+from gtm.model.hosts.succession import move_obstacles
 from gtm.model.hosts.zones import ZoneIndex, parent_names
 from gtm.model.ids import ClusterName, DocumentKey, ServiceKey
 from gtm.model.ledger import HostOwner
@@ -33,8 +34,6 @@ class Claim(NamedTuple):
     successors: tuple[tuple[ClusterName, str], ...] = ()
     """Each cluster that reports the host, with each successor that it names or else ''. The GlobalService
     itself is the cluster ''."""
-    can_serve: bool = True
-    """Whether the service has somewhere to send the host's clients."""
 
 
 def is_synced(service: GlobalService) -> bool:
@@ -54,9 +53,7 @@ def claims_of(world: World, key: ServiceKey) -> dict[str, Claim]:
     named = _named_successor(document) if document else ""
     clusters_by_host: dict[str, list[str]] = {}
     successors: dict[str, list[tuple[str, str]]] = {}
-    can_serve = bool(document and document.spec.targets)
     for cluster, report in sorted(reports.items()):
-        can_serve = can_serve or bool(report.healthy and (report.served.public or not report.hosts))
         if isinstance(report.exposure, Exposure) and _is_declared(world, cluster):
             for host in report.hosts:
                 clusters_by_host.setdefault(host, []).append(cluster)
@@ -64,7 +61,7 @@ def claims_of(world: World, key: ServiceKey) -> dict[str, Claim]:
             for entry in report.exposure.successors:
                 successors.setdefault(entry.host, []).append((cluster, entry.namespace))
     if document is not None and document.spec.hosts:
-        claim = Claim(False, age, key, not is_synced(document), (), (("", named),), can_serve)
+        claim = Claim(False, age, key, not is_synced(document), (), (("", named),))
         # An Ingress cannot give away a host that an administrator has listed.
         reported = {} if claim.is_by_administrator and not named else successors
         return {
@@ -74,7 +71,7 @@ def claims_of(world: World, key: ServiceKey) -> dict[str, Claim]:
             for host in document.spec.hosts
         }
     return {
-        host: Claim(True, age, key, False, tuple(names), tuple(successors[host]), can_serve)
+        host: Claim(True, age, key, False, tuple(names), tuple(successors[host]))
         for host, names in clusters_by_host.items()
     }
 
@@ -133,11 +130,12 @@ def next_owner(
     listing = next((key for key in by_administrator if str(key) not in outranked), None)
     if recorded is not None and listing is not None:
         owner = _owner(listing.namespace, claims)
-        return _after_succession(owner, recorded, claims) if owner.namespace == recorded.namespace else owner
+        is_same = owner.namespace == recorded.namespace
+        return _after_succession(world, owner, recorded, claims) if is_same else owner
     if recorded is not None and _is_still_allowed(zones, host, recorded.namespace):
         kept = _kept_owner(world, recorded, claims)
         if not may_expire or kept.released_at is None or world.clock < kept.released_at + RELEASE_AFTER_S:
-            return _after_succession(replace(kept, outranked=outranked), recorded, claims)
+            return _after_succession(world, replace(kept, outranked=outranked), recorded, claims)
     if wildcard := covering_wildcard(world, zones, host):
         namespace = world.host_owners[wildcard].namespace
         claims = [each for each in claims if each.is_by_administrator or each.service.namespace == namespace]
@@ -150,22 +148,31 @@ def next_owner(
     return replace(owner, outranked=tuple(str(key) for key in by_administrator))
 
 
-def _after_succession(owner: HostOwner, recorded: HostOwner, claims: Sequence[Claim]) -> HostOwner:
-    """Return the successor's record if the host moves now. One that cannot serve yet is only noted.
+def _after_succession(
+    world: World, owner: HostOwner, recorded: HostOwner, claims: Sequence[Claim]
+) -> HostOwner:
+    """Return the successor's record if the host moves now. One that must wait is only noted.
 
-    Plans follow a move before it is recorded, so it may depend only on the record and the claims.
+    Plans follow a move before it is recorded, so it must not depend on the clock.
     """
     has_left = not any(claim.service.namespace == owner.namespace for claim in claims)
     successor = recorded.successor if has_left else _agreed_successor(owner.namespace, claims, owner.clusters)
-    heirs = [claim for claim in claims if claim.service.namespace == successor]
-    if not heirs or _leads_back(successor, owner.namespace, claims):
+    if not any(claim.service.namespace == successor for claim in claims) or _leads_back(
+        successor, owner.namespace, claims
+    ):
         return owner
-    is_due = heirs[0].can_serve and _agreed_successor(owner.namespace, claims, recorded.clusters)
-    if not (has_left or is_due):
+    is_agreed = _agreed_successor(owner.namespace, claims, recorded.clusters)
+    if not has_left and (not is_agreed or pending_conditions(world, owner.namespace, successor, claims)):
         return replace(owner, successor=successor)
     # The listings of administrators would take the host back.
     outranked = tuple(str(claim.service) for claim in claims if claim.is_by_administrator)
     return replace(_owner(successor, claims), outranked=outranked)
+
+
+def pending_conditions(world: World, owner: str, successor: str, claims: Sequence[Claim]) -> list[str]:
+    """Return the conditions that a move between two namespaces waits for. Both must have a claim."""
+    first = {claim.service.namespace: claim.service for claim in reversed(claims)}
+    return list(move_obstacles(world, first[owner], first[successor]))
 
 
 def _agreed_successor(namespace: str, claims: Sequence[Claim], known_clusters: Sequence[str] = ()) -> str:

@@ -2,7 +2,7 @@
 """Says for each host of a service whether DNS serves it, and otherwise why not. Pure."""
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
@@ -14,6 +14,7 @@ from gtm.model.hosts.ownership import (
     covering_wildcard,
     is_observed,
     next_owner,
+    pending_conditions,
     valid_claims,
 )
 from gtm.model.hosts.zones import ZoneIndex, ZoneRules, parent_names
@@ -126,7 +127,7 @@ class HostStatuses:
             )
         if owner.namespace != namespace:
             until = "" if owner.released_at is None else " until ten minutes after its last claim ended"
-            remedy = HAND_OVER if until else _how_to_succeed(owner, namespace)
+            remedy = HAND_OVER if until else _how_to_succeed(self._world, owner, namespace, claims)
             return HostReason.OTHER_NAMESPACE, f"belongs to namespace {owner.namespace}{until}; {remedy}"
         first = next(each.service for each in claims if each.service.namespace == namespace)
         if first != claim.service:
@@ -153,9 +154,10 @@ class HostStatuses:
         return None
 
 
-def _how_to_succeed(owner: HostOwner, namespace: str) -> str:
+def _how_to_succeed(world: World, owner: HostOwner, namespace: str, claims: Sequence[Claim]) -> str:
     if owner.successor == namespace:
-        return "it moves as soon as this service has a healthy endpoint and an address"
+        conditions = pending_conditions(world, owner.namespace, namespace, claims)
+        return f"it moves when {', and '.join(conditions) or 'every cluster names this successor'}"
     return f"its owner can set the annotation {SUCCESSOR}: {namespace} in every cluster, or {HAND_OVER}"
 
 

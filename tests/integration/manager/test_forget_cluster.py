@@ -5,13 +5,14 @@ import json
 
 import pytest
 
+from gtm.installer.fleet_api import FleetApi
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.model.ids import DocumentKey
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss
 from gtm.model.override import Action, Override
 from gtm.model.sync_record import COPIES, SOURCE
 from gtm.store import codec, keys
-from gtm.store.protocol import Delete, Put
+from gtm.store.protocol import Delete, DeletePrefix, Put
 from tests.integration.manager.stage import documents, open_stage, running
 
 pytestmark = pytest.mark.integration
@@ -74,3 +75,25 @@ async def test_a_cluster_that_a_running_cluster_syncs_is_rejected_before_any_cha
         with pytest.raises(GuardRefused, match="Cluster eu is synced from us,"):
             await check("eu", "us")
         await check("eu", "lost-too")
+
+
+async def test_a_dry_run_finds_the_obstacles_while_git_still_has_the_cluster(tmp_path):
+    async with open_stage(tmp_path) as stage, running(node := stage.node("m1", dns=None)):
+        api = FleetApi(
+            fleet=None, connect=lambda: stage.client(node), track_drain=None, progress=print, timeout_s=60
+        )
+        eu = documents()[0]
+        annotations = {COPIES: json.dumps({"us": {"digest": "1"}}), SOURCE: "us"}
+        synced = eu.model_copy(
+            update={"metadata": eu.metadata.model_copy(update={"annotations": annotations})}
+        )
+        await stage.store.commit([], [Put(keys.document(eu.key), codec.encode(synced))])
+        await stage.settled(node)
+        await api.check_removal("eu", force=False, may_be_in_git=True)
+        with pytest.raises(GuardRefused, match="Cluster eu is synced from us,"):
+            await api.check_removal("eu", force=False)
+
+        await stage.store.commit([], [DeletePrefix("clusters/us/services/")])
+        await stage.settled(node)
+        with pytest.raises(GuardRefused, match=r"(?s)removes the last cluster.*in another cluster"):
+            await api.check_drain("eu")

@@ -8,7 +8,9 @@ import pytest
 from msgspec.structs import replace
 
 from gtm.model.hosts.ownership import SUCCESSOR
+from gtm.model.hosts.status import HostStatuses
 from gtm.model.ids import ServiceKey
+from gtm.model.override import Action, Override
 from gtm.model.report import HostSuccessor, LocalityHealth, Served
 from gtm.model.sync_record import COPIES
 from gtm.policy.analysis.rules import analyze, hosts_claimed_twice
@@ -41,6 +43,25 @@ class Fleet(host_owners.Fleet):
     def prune(self, service):
         for cluster in CLUSTERS:
             self.unexport(service, cluster)
+
+    def finish_ramps(self):
+        for _ in range(20):
+            self.wait(30)
+
+    def force_down(self, service, cluster="eu"):
+        override = Override(
+            cluster=cluster, action=Action.FORCE_DOWN, service=service, owner="a", reason="r", created_at=0
+        )
+        self.put({keys.override(service.replace("/", "-")): override})
+
+    def clusters_in_dns(self):
+        """Return the clusters that get the host's clients, from whichever service has it."""
+        (plan,) = (plan for plan in self.cycle.plan.services.values() if HOST in plan.hosts)
+        return {target.cluster for route in plan.client_routes() for target in route.targets if target.weight}
+
+    def status(self, service="rival/web"):
+        (status,) = HostStatuses(self.cycle.world).of(ServiceKey.parse(service))
+        return status.message
 
 
 def serving(*documents, **zone_spec):
@@ -108,6 +129,7 @@ def test_a_successor_without_healthy_pods_waits_for_them_or_for_the_end_of_the_o
         fleet.prune("shop/web")
     else:
         fleet.ingress("rival/web")
+        fleet.finish_ramps()
     assert fleet.answers == ["shop", "rival"]
 
 
@@ -119,6 +141,64 @@ def test_a_successor_waits_for_its_load_balancer():
     assert fleet.answers == ["shop"]
     fleet.ingress("rival/web")
     assert fleet.answers == ["shop", "rival"]
+
+
+_FAILOVER = {"strategy": "failover", "order": ["eu", "us"]}
+
+
+@pytest.mark.parametrize("starts_unhealthy", [False, True])
+def test_the_standby_gets_no_clients_although_it_syncs_the_move_first(starts_unhealthy):
+    fleet = serving(defaultRouting=_FAILOVER)
+    fleet.ingress("rival/web", clusters=["us"])
+    if starts_unhealthy:
+        fleet.ingress("rival/web", clusters=["eu"], healthy=0)
+    fleet.ingress("shop/web", "rival")
+    assert fleet.clusters_in_dns() == {"eu"}
+    assert "it moves when rival/web has a healthy endpoint and an address in eu" in fleet.status()
+    fleet.ingress("rival/web", clusters=["eu"])
+    for _ in range(120):
+        assert fleet.clusters_in_dns() == {"eu"}
+        fleet.wait(5)
+    assert fleet.answers == ["shop", "rival"]
+
+
+def test_a_cluster_in_which_the_owner_is_down_does_not_delay_the_move():
+    fleet = serving()
+    fleet.ingress("rival/web", clusters=["us"])
+    fleet.ingress("shop/web", "rival", ["eu"], healthy=0)
+    fleet.ingress("shop/web", "rival", ["us"])
+    assert fleet.answers == ["shop", "rival"]
+
+
+@pytest.mark.parametrize("remedy", ["repeat", "clear"])
+def test_the_move_waits_for_an_override_of_the_old_service(remedy):
+    fleet = serving(defaultRouting=_FAILOVER)
+    fleet.force_down("shop/web")
+    fleet.ingress("rival/web")
+    fleet.ingress("shop/web", "rival")
+    fleet.finish_ramps()
+    assert (fleet.answers, fleet.clusters_in_dns()) == (["shop"], {"us"})
+    assert "`gtm override clear eu --service shop/web`" in fleet.status()
+    if remedy == "repeat":
+        fleet.force_down("rival/web")
+    else:
+        fleet.put({keys.override("shop-web"): None})
+        fleet.finish_ramps()
+    assert fleet.answers == ["shop", "rival"]
+    assert fleet.clusters_in_dns() == {"us" if remedy == "repeat" else "eu"}
+
+
+def test_the_move_waits_for_a_manual_failback():
+    fleet = serving(defaultRouting=_FAILOVER | {"failback": "manual"})
+    fleet.ingress("shop/web", clusters=["eu"], healthy=0)
+    fleet.ingress("shop/web", "rival")
+    fleet.ingress("rival/web")
+    fleet.finish_ramps()
+    assert (fleet.answers, fleet.clusters_in_dns()) == (["shop"], {"us"})
+    assert "it moves when eu is fully back in rotation for shop/web" in fleet.status()
+    fleet.apply(zone(defaultRouting=_FAILOVER))
+    fleet.finish_ramps()
+    assert (fleet.answers, fleet.clusters_in_dns()) == (["shop", "rival"], {"eu"})
 
 
 def test_namespaces_that_name_each_other_do_not_pass_the_host_around():

@@ -7,8 +7,9 @@ import random
 import pytest
 
 from gtm.model.ids import DocumentKey
-from gtm.model.sync_record import COPIES
+from gtm.model.sync_record import COPIES, deleted_copy
 from gtm.sync.copies import SyncContext
+from gtm.sync.orphans import with_held_orphans
 from gtm.sync.reconcile import ADOPT, compute_sync_diff
 from gtm.sync.rollouts import START, pending_trigger, with_recorded_trigger
 from gtm.sync.status import render_status
@@ -34,6 +35,10 @@ class Fleet:
     @property
     def version(self):
         return self.stored[WEB]["spec"]["ports"][0]["port"] if WEB in self.stored else None
+
+    @property
+    def is_held(self):
+        return deleted_copy(self.stored[WEB]["metadata"]["annotations"]) is not None
 
     @property
     def conflicts(self):
@@ -72,6 +77,7 @@ class Fleet:
         diff = compute_sync_diff(
             self.objects[cluster].values(), self.stored.values(), cluster, KINDS, context
         )
+        diff = with_held_orphans(diff)
         self.stored |= diff.to_write
         for key in diff.to_delete:
             del self.stored[key]
@@ -126,8 +132,21 @@ def test_a_lost_cluster_blocks_no_edit_and_undoes_none_when_it_returns(fleet):
 def test_the_copy_of_a_lost_cluster_keeps_the_resource(fleet):
     fleet.liveness["eu"] = "LOST"
     assert [fleet.delete("us"), fleet.delete("ap")] == [1, 1]
-    del fleet.liveness["eu"]
-    assert fleet.settle() == 1
+    assert not fleet.is_held
+
+
+@pytest.mark.parametrize("events", [["forgotten"], ["rebuilt"], ["forgotten", "rebuilt"]])
+def test_the_deletion_is_held_once_that_cluster_is_gone_and_the_object_cancels_it(fleet, events):
+    fleet.liveness["eu"] = "LOST"
+    fleet.delete("us"), fleet.delete("ap")
+    for event in events:
+        if event == "forgotten":
+            del fleet.liveness["eu"]
+        else:
+            fleet.objects["eu"], fleet.liveness["eu"] = {}, "FRESH"
+            fleet.apply("eu", 1, "cart")
+        assert (fleet.settle(), fleet.is_held) == (1, True)
+    assert (fleet.apply("us", 2), fleet.is_held) == (2, False)
 
 
 def test_a_cluster_that_left_the_fleet_blocks_no_deletion(fleet):
@@ -157,6 +176,7 @@ def test_a_restarted_sync_knows_that_its_cluster_was_removed(fleet, memory):
         fleet.settle()
         manifest = fleet.objects["eu"]["web"]
         manifest["status"] = render_status(manifest, fleet.results["eu"], {}, "2026-01-01T00:00:00Z")
+        assert manifest["status"]["conditions"][-1].items() >= {"type": "Stalled", "status": "True"}.items()
     fleet.seen_as_members.clear()
     assert (fleet.sync("eu"), fleet.results["eu"].reason_code) == (0, "ClusterRemoved")
 

@@ -104,6 +104,24 @@ async def test_restoring_the_objects_ends_the_hold_and_an_old_digest_confirms_no
     assert (await digests(fleet))[8] != digest
 
 
+async def test_a_resource_that_outlives_its_cluster_is_held_until_it_is_confirmed(fleet):
+    west = Cluster("west")
+    await fleet.client.post("documents", {"text": MANIFEST.replace("east", "west")})
+    await fleet.sync()
+    west.set(NAMES[0], 80)
+    await fleet.sync(west)
+    await prune(fleet, NAMES[:1])
+    assert await incidents(fleet) == [], "a lost cluster may return with its copy"
+    await fleet.client.delete(
+        "documents", {"documents": [["Cluster", "", "west"]], "force": True, "reason": "r"}
+    )
+    await fleet._catch_up()
+    await fleet.sync()
+    assert await stored(fleet) == NAMES
+    await confirm(fleet, fleet.us, (await digests(fleet))[1])
+    assert (await stored(fleet), await incidents(fleet)) == (NAMES[1:], [])
+
+
 async def test_the_managers_accept_a_digest_only_for_the_resources_that_it_holds(fleet):
     await prune(fleet, NAMES[:8])
     body = {"documents": [["GlobalService", "shop", name] for name in NAMES[:9]]}

@@ -6,29 +6,31 @@ import pytest
 from gtm.control.views.fleet import share_views
 from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.table import compile_table
+from gtm.incidents.compute import compute_incidents
 from gtm.manager.outputs.dns import compile_zones
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import GlobalService
 from gtm.sync.reconcile import IN_EFFECT, ObjectSyncResult
 from gtm.sync.status import render_status
 from tests.support.dns import addresses, ask
-from tests.support.ingress_world import EU, HOST, WEB, report, world, zone
+from tests.support.ingress_world import EU, HOST, US, WEB, report, world, zone
 
 MANIFEST = {"kind": "GlobalService", "metadata": {"namespace": "shop", "name": "web"}}
 
 
-def service(name="web", **spec):
+def service(name="web", namespace="shop", **spec):
     return GlobalService.model_validate(
         {
-            "metadata": {"namespace": "shop", "name": name},
+            "metadata": {"namespace": namespace, "name": name},
             "spec": {"ports": [{"name": "https", "port": 443}]} | spec,
         }
     )
 
 
-def status_of(cycle):
-    row = next(row for row in share_views(cycle.world, cycle.plan) if row["service"] == str(WEB))
-    return render_status(MANIFEST, IN_EFFECT, {"hosts": row["hosts"]}, "now")
+def status_of(cycle, key=WEB, manifest=MANIFEST, time="00:00:00"):
+    row = next(row for row in share_views(cycle.world, cycle.plan) if row["service"] == str(key))
+    fields = {name: row[name] for name in ("hosts", "unmatched")}
+    return render_status(manifest, IN_EFFECT, fields, f"2026-01-01T{time}Z")
 
 
 def conditions(status):
@@ -57,9 +59,71 @@ def test_the_status_of_a_host_agrees_with_dns(given, reason):
     assert (host["name"], host["served"], host["reason"]) == (HOST, is_answered, reason)
     assert conditions(status)[1] == ("HostsServed", str(is_answered), reason)
     is_forbidden = reason == "NotAllowed"
-    assert [entry[1] for entry in conditions(status)[2:]] == [str(not is_forbidden), str(is_forbidden)]
+    assert [entry[1] for entry in conditions(status)[2:]] == [str(not is_forbidden), "False"]
     assert status["hostNames"] == [HOST], "kubectl shows a discovered host"
     assert status["summary"].startswith("Served" if is_answered else f"Not served: {HOST} ")
+
+
+def test_a_forbidden_host_stalls_two_minutes_after_each_version_arrived():
+    cycle = next_cycle(Cycle(), world(zone(clusterHosts=False), service()))
+    status, stalled = {}, []
+    for generation, time in [
+        (1, "00:00:00"),
+        (1, "00:01:59"),
+        (1, "00:02:00"),
+        (2, "00:09:00"),
+        (2, "00:11:00"),
+    ]:
+        manifest = MANIFEST | {"metadata": {"generation": generation}, "status": status}
+        status = status_of(cycle, manifest=manifest, time=time)
+        stalled.append(conditions(status)[-1][1] == "True")
+    assert stalled == [False, False, True, False, True]
+
+
+def _with_hyphen(*documents):
+    hosts = ("my-shop.example.com",)
+    reports = {"eu": report(*EU, hosts=hosts), "us": report(*US, hosts=hosts)}
+    cycle = next_cycle(Cycle(), world(zone(servicePerHost=True), *documents, **reports))
+    incidents = compute_incidents(cycle.world, cycle.plan)
+    return cycle, [incident for incident in incidents if incident.kind == "service-unmatched"]
+
+
+@pytest.mark.parametrize(
+    "written",
+    [
+        service("my-shop-example-com"),
+        service("previous-example-com"),
+        service("my--shop-example-com", "default"),
+        service("main", hosts=["my-shop.example.com"]),
+    ],
+    ids=["one hyphen", "the host changed", "wrong namespace", "lists the host"],
+)
+def test_a_service_that_applies_to_nothing_is_not_ready_and_shows_the_real_names(written):
+    cycle, (incident,) = _with_hyphen(written)
+    status = status_of(cycle, written.service)
+    assert conditions(status)[1:] == [
+        (kind, "False", "Unmatched") for kind in ("HostsServed", "Ready", "Stalled")
+    ]
+    for message in (status["conditions"][1]["message"], incident.summary):
+        assert "shop/my--shop-example-com (my-shop.example.com)" in message
+    later = status_of(cycle, written.service, MANIFEST | {"status": status}, "00:02:00")
+    assert conditions(later)[-1] == ("Stalled", "True", "Unmatched")
+
+
+@pytest.mark.parametrize(
+    "written",
+    [
+        [service("my--shop-example-com"), service("not-deployed-yet")],
+        [service("web", "blog")],
+        [service("blog", hosts=["blog.example.com"])],
+    ],
+)
+def test_a_service_may_wait_for_its_application(written):
+    cycle, incidents = _with_hyphen(*written)
+    assert not incidents
+    assert all(
+        ("Ready", "True", "Accepted") in conditions(status_of(cycle, each.service)) for each in written
+    )
 
 
 def test_a_fleet_in_observe_mode_serves_no_host():

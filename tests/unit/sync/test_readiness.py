@@ -73,7 +73,7 @@ async def fleet():
         (80, {"mode": "observe"}, (HEALTHY, "Accepted")),
         (80, {"hosts": ["www.example.net"]}, (HEALTHY, "Accepted")),
         (0, {}, (DEGRADED, "Invalid")),
-        (80, {"hosts": ["www.example.com"]}, (DEGRADED, "Refused")),
+        (80, {"hosts": ["www.example.com"]}, (PROGRESSING, "NotAllowed")),
     ],
 )
 async def test_a_service_without_endpoints_is_ready_unless_it_is_invalid_or_forbidden(
@@ -86,6 +86,21 @@ async def test_a_service_without_endpoints_is_ready_unless_it_is_invalid_or_forb
     fleet.eu.set("web", 81)
     assert verdict(fleet.eu.objects["web"])[0] == PROGRESSING
     await settle(fleet, fleet.eu, "web", HEALTHY, "Accepted")
+
+
+@pytest.mark.parametrize("is_zone_synced", [False, True])
+async def test_a_forbidden_host_waits_for_its_zone_before_it_stalls(fleet, monkeypatch, is_zone_synced):
+    fleet.eu.set("web", 80, hosts=["www.example.com"])
+    monkeypatch.setattr(controller, "_now", lambda: "2026-01-01T00:00:00Z")
+    await settle(fleet, fleet.eu, "web", PROGRESSING, "NotAllowed")
+    if is_zone_synced:
+        await fleet.client.post("documents", {"text": undone.ZONE})
+        await fleet._catch_up()
+    monkeypatch.setattr(controller, "_now", lambda: "2026-01-01T00:02:00Z")
+    await settle(
+        fleet, fleet.eu, "web", *((HEALTHY, "Accepted") if is_zone_synced else (DEGRADED, "NotAllowed"))
+    )
+    assert any(entry[1] == DEGRADED for entry in fleet.eu.history) != is_zone_synced
 
 
 async def test_a_service_is_not_ready_before_the_manager_has_checked_its_hosts(fleet, monkeypatch):
@@ -116,7 +131,7 @@ async def test_a_conflict_between_copies_is_ready_but_one_with_gtm_apply_is_not(
     await fleet.client.post(
         "documents", {"text": yaml.safe_dump(applied | {"metadata": {"namespace": "shop", "name": "web"}})}
     )
-    await settle(fleet, fleet.us, "web", PROGRESSING, "Conflict")
+    await settle(fleet, fleet.us, "web", DEGRADED, "Conflict")
 
 
 async def test_an_undone_version_is_not_ready_even_in_a_cluster_that_never_had_another(fleet):
@@ -137,7 +152,7 @@ async def test_without_managers_accepted_objects_are_stale_and_changed_ones_wait
     for name in ("changed", "broken", "same"):
         fleet.eu.set(name, 80)
     fleet.eu.set("forbidden", 80, hosts=["www.example.com"])
-    await settle(fleet, fleet.eu, "forbidden", DEGRADED, "Refused")
+    await settle(fleet, fleet.eu, "forbidden", PROGRESSING, "NotAllowed")
     fleet.eu.set("changed", 81)
     fleet.eu.set("broken", 0)
     fleet.eu.set("new", 80)
@@ -150,7 +165,7 @@ async def test_without_managers_accepted_objects_are_stale_and_changed_ones_wait
         "changed": (PROGRESSING, "Waiting"),
         "new": (PROGRESSING, "Waiting"),
         "broken": (DEGRADED, "Invalid"),
-        "forbidden": (DEGRADED, "Refused"),
+        "forbidden": (PROGRESSING, "NotAllowed"),
     }
     await settle(fleet, fleet.eu, "new", HEALTHY, "Accepted")
     assert verdict(fleet.eu.objects["same"]) == (HEALTHY, "Accepted")

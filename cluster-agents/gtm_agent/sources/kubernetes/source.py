@@ -9,6 +9,7 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from prometheus_client import CollectorRegistry, Gauge
 
@@ -18,6 +19,7 @@ from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import ExportedKubernetesService
 from gtm.model.multicluster_service import ExportConflict
+from gtm.model.process_alert import AlertKind, ProcessAlert
 from gtm.runtime.waiting import wait_for_event
 from gtm_agent.kubernetes.core_types import EndpointSlice, KubeObjectT, KubeService
 from gtm_agent.kubernetes.events import KubeEventSubject
@@ -135,6 +137,7 @@ class KubernetesSource:
             parent_history=self._parent_history,
         )
         self.metrics = InformerMetrics(registry)
+        self._informer_by_kind: dict[str, Informer[Any]] = {}
         self._exports = self._informer(EXPORTS, inventory.update_exports)
         self._informers = (
             self._informer(SERVICES, inventory.update_services),
@@ -158,6 +161,18 @@ class KubernetesSource:
         Gauge(
             "gtm_source_faults", "Services that cannot be exported as configured", registry=registry
         ).set_function(lambda: len(inventory.errors))
+
+    def alerts(self) -> list[str]:
+        """Return one alert for all kinds that the agent cannot follow, with the first one's cause."""
+        failures = {
+            kind: reason
+            for kind, informer in self._informer_by_kind.items()
+            if (reason := informer.lasting_failure())
+        }
+        if not failures:
+            return []
+        text = f"cannot follow {', '.join(failures)} in Kubernetes: {next(iter(failures.values()))}"
+        return [ProcessAlert(text, AlertKind.KUBERNETES)]
 
     def service(self, key: ServiceKey) -> KubeService | None:
         """Return the last known state of a Service, whether or not it is exported."""
@@ -278,4 +293,6 @@ class KubernetesSource:
             apply_changes(changes)
             self._changed.set()
 
-        return Informer(self._api, resource, on_changes, self.metrics)
+        informer = Informer(self._api, resource, on_changes, self.metrics)
+        self._informer_by_kind[resource.kind_name] = informer
+        return informer

@@ -147,6 +147,7 @@ async def apply(
         stop_after=stop_after,
         wait_for_ready=not no_wait,
         force=force,
+        dry_run=dry_run,
         forgotten_clusters=frozenset(forget or ()),
         accepted_causes=frozenset(accept or ()),
     )

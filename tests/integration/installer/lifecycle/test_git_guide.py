@@ -23,7 +23,7 @@ pytestmark = [
     needs("kube-apiserver", "kube-controller-manager", "kubectl", "helm", "git"),
 ]
 
-_SHOP = "shop.apps.example.com"
+_SHOP = "my-shop.apps.example.com"
 _RENDER = "changes no cluster, and writes no key"
 _FEWER_PROCESSES = {
     "values": {
@@ -131,8 +131,10 @@ async def _move_the_application(team):
 async def _prune(team):
     offers = [f"offer-{number}" for number in range(8)]
     team.write("apps/offers.yaml", yaml.safe_dump_all(map(_global_service, offers)))
+    team.write("apps/retired.yaml", yaml.safe_dump(_global_service("retired")))
     await team.commit("eu", "us")
-    for name in offers:
+    await _until_reason(team, "eu", "Accepted", "retired")
+    for name in (*offers, "retired"):
         await _until_reason(team, "us", "Accepted", name)
     await team.run("git rm apps/offers.yaml")
     await team.commit("eu", "us")
@@ -166,11 +168,18 @@ async def _take_over(team):
 async def _forget_the_cluster(team):
     del team.client.name_servers["eu"]
     _keep_clusters(team, "us")
+    await team.run("git rm apps/retired.yaml")
     await team.follow("Forget eu")
     await team.controllers["us"].sync()
     await team.until_rolled_out("us")
     await _until_copy_is_gone(team, "eu", synced_by="us")
     await team.follow("--forget eu")
+    held = r"(?s)deletion (\w{12}) is held: GlobalService/store/retired"
+    digest = (await team.until_output("gtm status", held))[1]
+    patch = re.sub(r'(confirm-deletion: )"\w+"', rf'\1"{digest}"', team.read("kustomization.yaml"))
+    team.write("kustomization.yaml", patch)
+    await team.commit("us")
+    await team.until_output("gtm get GlobalService", r"(?s)^(?!.*retired).*exit code 0$")
 
 
 async def _rebuild_the_cluster(team):
@@ -187,8 +196,17 @@ async def _rebuild_the_cluster(team):
 
 
 async def _remove_a_cluster(team):
-    del team.client.name_servers["us"]
+    ingress = team.guide.block("kind: Ingress").replace("namespace: shop", "namespace: store")
+    team.write("only-us.yaml", ingress.replace("  name: web\n", "  name: only\n").replace("my-shop", "only"))
+    await team.run("kubectl --context us apply -f only-us.yaml")
+    await team.until_answers("only.apps.example.com", "us")
     _keep_clusters(team, "eu")
+    check = team.guide.block("--dry-run")
+    await team.until_output(check, r"(?s)store/only-apps-example-com.*another\s+cluster.*exit code [1-9]")
+    await team.run("kubectl --context us delete -f only-us.yaml && rm only-us.yaml")
+    await team.until_output(check, "exit code 0$")
+
+    del team.client.name_servers["us"]
     await team.follow("scale deployment gtm-documents")
     await team.follow("Remove us")
     await team.controllers["eu"].sync()
@@ -249,7 +267,7 @@ async def _commit_ttl(team, ttl, *cluster_names):
     await team.commit(*cluster_names)
 
 
-async def _until_reason(team, cluster_name, reason, name="shop-apps-example-com"):
+async def _until_reason(team, cluster_name, reason, name="my--shop-apps-example-com"):
     """Wait until the GlobalService's current generation has this reason for its condition Ready."""
 
     async def reasons():
