@@ -208,7 +208,10 @@ def _as_responses(sample: CallSample) -> ResponseSample:
 
 
 def _candidates(samples: Sequence[ResponseSample], known: Mapping[int, RecentChange]) -> list[RecentChange]:
-    """Return the changes that preceded the failures in all clusters, newest first."""
+    """Return the changes that preceded the failures in all clusters, newest first.
+
+    A change that calls survived is a suspect only if there is no other.
+    """
     by_cluster = [set(sample.changes) for sample in samples]
     records = set.intersection(*by_cluster) or set.union(*by_cluster)
     survived = max(sample.survived_change for sample in samples)
@@ -221,7 +224,8 @@ def _candidates(samples: Sequence[ResponseSample], known: Mapping[int, RecentCha
             return change.record > survived and not was_repair
         return change.undone_by not in records or change.undone_by > survived
 
-    return [change for change in changes if is_candidate(change)]
+    candidates = [change for change in changes if is_candidate(change)]
+    return [change for change in candidates if change.record > survived] or candidates
 
 
 def _explains(
@@ -325,16 +329,18 @@ def _change_reaction(change: RecentChange) -> str:
 
 
 def _change_advice(changes: Sequence[RecentChange], service: ServiceName) -> str:
+    """Name the newest suspect that is still in effect."""
     in_effect = [change for change in changes if not change.undone_by]
-    if changes[0].undone_by:
-        suspects = f" Then check the earlier {describe_changes(in_effect)}." if in_effect else ""
-        return f"If calls do not recover within a minute, run `gtm explain {service}`.{suspects}"
-    change = changes[0]
+    if not in_effect:
+        return f"If calls do not recover within a minute, run `gtm explain {service}`."
+    change = in_effect[0]
     # A manager forgets old changes, and the remedy depends on their source.
     remedy = (
         change.remedy if change.resources else f"Find record {change.record} with `gtm audit`, and undo it"
     )
-    if len(changes) == 1:
-        return f"{remedy}."
-    candidates = f"The failures follow several {describe_changes(changes)}."
-    return f"{candidates} Start with record {change.record}. {remedy}."
+    if len(in_effect) > 1:
+        remedy = f"Start with record {change.record}. {remedy}"
+    suspects = describe_changes(in_effect)
+    if change is not changes[0]:
+        return f"If calls do not recover within a minute, check the earlier {suspects}. {remedy}."
+    return f"The failures follow several {suspects}. {remedy}." if len(in_effect) > 1 else f"{remedy}."

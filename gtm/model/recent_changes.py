@@ -160,5 +160,7 @@ class RecentChange:
             return "Restore the previous version of the file that `gtm up` serves"
         if not self.is_undoable:
             return "Apply the earlier manifests"
+        if self.undo_state is UndoState.NOT_UNDONE:
+            return f"Correct the change. `gtm rollback {self.record} --dry-run` shows why it was not undone"
         advice = f"Undo it with `gtm rollback {self.record}`"
         return f"{advice}, and then fix it in Git" if self.source is ChangeSource.SYNC else advice

@@ -15,10 +15,22 @@ import yaml
 
 from gtm.control.views.service_metrics import ServiceMetrics
 from tests.architecture.tree import ROOT
+from tests.support.tables import rows
 from tests.unit.control.views.test_service_metrics import measured_fleet
 
 RULES = ROOT / "deploy" / "prometheus" / "rules.yaml"
 DASHBOARDS = sorted((ROOT / "deploy" / "grafana").glob("*.json"))
+ERROR_PANELS = (
+    "gateways: Failed requests",
+    "global: Failed requests",
+    "global: Services with the highest error rate",
+    "service: Error rate",
+)
+LOSS_PANELS = (
+    "global: Unresponsive gateway listeners",
+    "global: Gateways disconnected from their agent",
+    "global: Processes disconnected from etcd",
+)
 needs_promtool = pytest.mark.skipif(
     shutil.which("promtool") is None, reason="promtool is not installed (apt-get install prometheus)"
 )
@@ -33,10 +45,17 @@ def alerts() -> list[str]:
     return [rule["expr"] for rule in rules()]
 
 
-def charts() -> Iterator[str]:
+def panel_queries() -> Iterator[tuple[str, str, str]]:
+    """Yield each query's panel as `dashboard: title`, its legend and its expression."""
     for dashboard in DASHBOARDS:
         for panel in json.loads(dashboard.read_text())["panels"]:
-            yield from (target["expr"].replace("$__rate_interval", "5m") for target in panel["targets"])
+            for target in panel["targets"]:
+                expression = target["expr"].replace("$__rate_interval", "5m")
+                yield f"{dashboard.stem}: {panel['title']}", target.get("legendFormat", ""), expression
+
+
+def charts() -> Iterator[str]:
+    return (expression for _, _, expression in panel_queries())
 
 
 def promtool(*arguments: str | Path, folder: Path = RULES.parent) -> None:
@@ -116,6 +135,81 @@ def test_service_charts_do_not_double_count_two_managers(tmp_path: Path) -> None
     tests = {"tests": [{"interval": "1m", "input_series": series, "promql_expr_test": queries}]}
     (tmp_path / "test.yaml").write_text(yaml.safe_dump(tests))
     promtool("test", "rules", "test.yaml", folder=tmp_path)
+
+
+def check_panels(tmp_path, series, expected, restriction=""):
+    """`expected` has the sum of a panel's first query for shop/web, after five minutes."""
+    first = {panel: query for panel, _, query in reversed(list(panel_queries()))}
+    queries = [
+        {
+            "expr": f"round(100 * sum(({first[panel].replace('$service', 'shop/web')}) {restriction}))",
+            "eval_time": "5m",
+            "exp_samples": [{"labels": "{}", "value": round(100 * value)}],
+        }
+        for panel, value in expected.items()
+    ]
+    inputs = [{"series": name, "values": values} for name, values in series.items()]
+    tests = {"tests": [{"interval": "1m", "input_series": inputs, "promql_expr_test": queries}]}
+    (tmp_path / "test.yaml").write_text(yaml.safe_dump(tests))
+    promtool("test", "rules", "test.yaml", folder=tmp_path)
+
+
+@needs_promtool
+@rows(
+    ("status", "flags", "attempts", "is_routed", "failed"),
+    {
+        "no route": (404, "NR", 0, False, 0.75),
+        "denied": (403, "-", 0, False, 0.75),
+        "no healthy endpoint": (503, "UH", 0, True, 0.75),
+        "a timeout": (504, "UT", 1, True, 0.75),
+        "cut after its headers": (200, "UT", 1, True, 0.75),
+        "the backend's own 404": (404, "-", 1, True, 0),
+    },
+)
+def test_panels_count_each_response_once(tmp_path, status, flags, attempts, is_routed, failed):
+    """Of four requests a second, one succeeds. The upstream cluster counts only the routed ones."""
+    listener = 'envoy_http_downstream_rq_xx{envoy_http_conn_manager_prefix="egress"'
+    cluster = 'envoy_cluster_upstream_rq_xx{gtm_reach="egress",gtm_service="shop/web"'
+    tags = f'gtm_host="shop/web",gtm_status="{status}",gtm_flags="{flags}",gtm_attempt_count="{attempts}"'
+    series = {f"envoy_gtm_attempts_errors_by_host{{{tags}}}": "0+180x5", "gtm_service_error_ratio": "0x5"}
+    for counter in (listener, cluster):
+        series[f'{counter},instance="a",envoy_response_code_class="2"}}'] = "0+60x5"
+        if is_routed or counter is listener:
+            series[f'{counter},envoy_response_code_class="{status // 100}"}}'] = "0+180x5"
+    series["envoy_control_plane_connected_state"] = "1x5"
+    totals = {"gateways: Requests by service": 4, "service: Responses by status class": 4}
+    check_panels(tmp_path, series, totals | dict.fromkeys(ERROR_PANELS, failed))
+
+
+@needs_promtool
+@rows(
+    ("own", "served"),
+    {
+        "without a scrape label": ("", 'cluster="us"'),
+        "with a scrape label": ('cluster="eu"', 'cluster="eu",exported_cluster="us"'),
+    },
+)
+def test_a_gateways_own_responses_belong_to_no_cluster(tmp_path, own, served):
+    counter = 'envoy_gtm_requests_total{side="egress",service="shop/web",source_cluster="eu"'
+    series = {f"{counter},{own}}}": "0+180x5", f'{counter},reason="failover",{served}}}': "0+60x5"}
+    panels = {"global: Requests by serving cluster": 3, "service: Traffic split": 0.75}
+    check_panels(
+        tmp_path,
+        series,
+        panels,
+        'and on (cluster) label_replace(vector(1), "cluster", "(no cluster)", "", "")',
+    )
+    check_panels(tmp_path, series, {"service: Cross-cluster requests": 1})
+
+
+@needs_promtool
+@pytest.mark.parametrize("is_lost", [True, False])
+def test_panels_count_the_processes_of_a_lost_cluster(tmp_path, is_lost):
+    series = {'up{instance="eu"}': "1x5", 'up{instance="ap"}': "1 1 0x3" if is_lost else "1x5"}
+    for metric in ("gtm_gateway_self_probe", "envoy_control_plane_connected_state", "gtm_store_reachable"):
+        series[f'{metric}{{instance="eu"}}'] = "1x5"
+        series[f'{metric}{{instance="ap"}}'] = "1 1 stale" if is_lost else "1x5"
+    check_panels(tmp_path, series, dict.fromkeys(LOSS_PANELS, int(is_lost)))
 
 
 def test_every_alert_links_to_its_runbook_section() -> None:

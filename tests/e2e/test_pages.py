@@ -23,7 +23,7 @@ from gtm.lab.lab import Lab
 from gtm.lab.setup.manifests import render_services
 from gtm.model.document.drill_plan import BackendFault
 from gtm.runtime.waiting import cancel_and_wait
-from tests.conformance.test_prometheus import charts
+from tests.conformance.test_prometheus import ERROR_PANELS, LOSS_PANELS, panel_queries
 from tests.e2e.test_documents import SCRIPT
 from tests.e2e.world import MARKS, World, eventually
 from tests.support.command import Command
@@ -39,8 +39,13 @@ PAGE_WITHIN_S = 120
 LATEST_PAGE_AFTER_REPAIR_S = 90
 SECOND_PAGE_WITHIN_S = 95
 """Most rules wait for a minute, after a scrape and an evaluation."""
-KUBERNETES_PANELS = ['gtm_imports{instance=~"$agent"}', "sum(gtm_source_faults)"]
+KUBERNETES_PANELS = [
+    ("cluster: Services and endpoints", "{{instance}}: imported services"),
+    ("global: Problems that need an operator", "Services that cannot be exported"),
+]
 """Only agents on Kubernetes have these metrics. The lab's agents read files."""
+OWN_STATUS_CLASSES = {"denied": "4", "unrouted": "4", "subset": "5"}
+"""The services whose calls the gateways themselves fail after the bad changes."""
 
 
 def service(name, **spec):
@@ -73,7 +78,7 @@ TELEMETRY = {
 }
 HEALTHY = [
     TELEMETRY,
-    *(service(name) for name in ("denied", "deleted", "subset", "hurried", "regional")),
+    *(service(name) for name in ("denied", "deleted", "subset", "hurried", "unrouted", "regional")),
     *(service(name, hosts=[f"{name}.shop.example.com"]) for name in ("unnamed", "public")),
     service("db", routing={"singleActive": "manual"}),
     route("subset", {"subset": "all"}),
@@ -92,6 +97,7 @@ BAD_MANIFESTS = {
     "denied": resource("security.istio.io/v1", "AuthorizationPolicy", "denied", ONLY_METRICS),
     "hurried": route("hurried", {}, timeout="1ms"),
     "unnamed": service("unnamed"),
+    "unrouted": route("unrouted", {}, match=[{"uri": {"prefix": "/other"}}]),
 }
 BAD_DELETIONS = {"deleted": "GlobalService", "public": "GlobalService", "subset": "DestinationRule"}
 BROKEN = sorted([*BAD_MANIFESTS, *BAD_DELETIONS])
@@ -169,17 +175,18 @@ async def break_services(lab):
 
 
 async def panel_values(prometheus, service_name):
-    """Return the values of every panel's query. Grafana's variables select one service, and all agents."""
+    """Return the series by panel and legend. Grafana's variables select one service, and all agents."""
     values = {}
-    for chart in charts():
-        query = re.sub(r"\$(agent|namespace)", ".*", chart.replace("$service", service_name))
-        values[chart] = [float(series["value"][1]) for series in await prometheus.query(query)]
+    for panel, legend, expression in panel_queries():
+        query = re.sub(r"\$(agent|namespace)", ".*", expression.replace("$service", service_name))
+        found = await prometheus.query(query)
+        values[panel, legend] = [(series["metric"], float(series["value"][1])) for series in found]
     return values
 
 
 async def run_timeline(lab, prometheus):
-    """Return when each stage began, and the panels of the healthy fleet and of a failing service."""
-    times = {}
+    """Return when each stage began, and the panels: when healthy, of each failing service, after a loss."""
+    times, panels = {}, {}
 
     async def hold(stage, duration_s):
         await asyncio.sleep(times[stage] + duration_s - time.time())
@@ -187,12 +194,13 @@ async def run_timeline(lab, prometheus):
 
     times["healthy"] = time.time()
     await hold("healthy", 3 * INTERVAL_S)
-    healthy_panels = await panel_values(prometheus, "shop/web")
+    panels["healthy"] = await panel_values(prometheus, "shop/web")
 
     times["changes"] = time.time()
     records = await break_services(lab)
     await hold("changes", PAGE_WITHIN_S)
-    failing_panels = await panel_values(prometheus, "shop/subset")
+    for name in OWN_STATUS_CLASSES:
+        panels[name] = await panel_values(prometheus, f"shop/{name}")
 
     times["repair"] = time.time()
     for record in records:
@@ -219,7 +227,37 @@ async def run_timeline(lab, prometheus):
     times["site"] = time.time()
     await lab.lab.kill_site("ap")
     await hold("site", SECOND_PAGE_WITHIN_S)
-    return times, healthy_panels, failing_panels
+    panels["lost"] = await panel_values(prometheus, "shop/web")
+    return times, panels
+
+
+def check_panels(panels):
+    def values(stage, panel):
+        return next(
+            [value for _, value in series] for (name, _), series in panels[stage].items() if name == panel
+        )
+
+    # The panel of denied calls has data only while a policy denies some.
+    empty = [query for query, series in panels["healthy"].items() if not series + panels["denied"][query]]
+    assert sorted(empty) == KUBERNETES_PANELS
+    nameless = [
+        (stage, panel, labels)
+        for stage, queries in panels.items()
+        for (panel, legend), series in queries.items()
+        for labels, _ in series
+        if "{{cluster}}" in legend and labels.get("cluster", "") in ("", "-")
+    ]
+    assert nameless == []
+    for name, status_class in OWN_STATUS_CLASSES.items():
+        # The rates cover five minutes, and so include the successes before the change.
+        assert all(max(values(name, panel)) > 0.1 for panel in ERROR_PANELS), name
+        by_class = panels[name]["service: Responses by status class", "{{envoy_response_code_class}}xx"]
+        assert any(labels["envoy_response_code_class"] == status_class and rate for labels, rate in by_class)
+        assert "(no cluster)" in [
+            labels["cluster"] for labels, _ in panels[name]["service: Traffic split", "{{cluster}}"]
+        ]
+    for panel in LOSS_PANELS:
+        assert sum(values("healthy", panel)) == 0 < sum(values("lost", panel)), panel
 
 
 def service_of(page):
@@ -231,15 +269,13 @@ async def test_each_outage_pages_once_and_names_its_subject(own_lab, tmp_path):
     traffic = asyncio.create_task(send_traffic(own_lab))
     try:
         async with running_prometheus(tmp_path, own_lab.topology) as prometheus:
-            times, healthy_panels, failing_panels = await run_timeline(own_lab, prometheus)
+            times, panels = await run_timeline(own_lab, prometheus)
             pages = await prometheus.alerts('severity="page"')
             nacks = await prometheus.alerts('alertname="GtmGatewayRefuses"')
             firing = await prometheus.query('ALERTS{severity="page",alertstate="firing"}')
     finally:
         await cancel_and_wait(traffic)
-    # The panel of denied calls has data only while a policy denies some.
-    empty_panels = [chart for chart, values in healthy_panels.items() if not values + failing_panels[chart]]
-    print(times, *pages, *nacks, "empty panels:", *empty_panels, sep="\n")
+    print(times, *pages, *nacks, sep="\n")
 
     def pages_between(first_stage, next_stage=""):
         return [
@@ -247,7 +283,7 @@ async def test_each_outage_pages_once_and_names_its_subject(own_lab, tmp_path):
         ]
 
     assert pages_between("healthy", "changes") == []
-    assert sorted(empty_panels) == KUBERNETES_PANELS
+    check_panels(panels)
 
     of_changes = pages_between("changes", "quorum")
     assert sorted(map(service_of, of_changes)) == [f"shop/{name}" for name in BROKEN]
@@ -256,9 +292,6 @@ async def test_each_outage_pages_once_and_names_its_subject(own_lab, tmp_path):
         max(page.start_s for page in pages if service_of(page))
         <= times["repair"] + LATEST_PAGE_AFTER_REPAIR_S
     )
-    own_errors = [values for chart, values in failing_panels.items() if "errors_by_host" in chart]
-    assert own_errors
-    assert all(max(values) > 0 for values in own_errors)
     assert nacks
     assert times["nack"] <= nacks[0].start_s <= times["nack"] + PAGE_WITHIN_S
 
