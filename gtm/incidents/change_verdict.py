@@ -1,36 +1,67 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Decides from the callers' responses whether a change broke a service, and whether clients have recovered.
+"""Judges a change by the calls since it. The incident, the undo and the exit code all render this result.
 
-A change broke a service if failures replace 90 % of at least 20 expected successes, and began within two
-minutes of it. Each agent measures those two minutes on its own clock, and names the changes by their audit
-record numbers (`ResponseSample`). A verdict depends only on the stored state, so all managers agree on it.
+    broken   The gateways themselves fail 10 calls and 1 %, in a new way that the change can cause.
+    broken   Within 30 s, failures replace 90 % of the successes, or a name loses its last healthy address.
+    passed   Everything that the change touches is measured, and nothing new fails or is much slower.
+    unknown  Otherwise.
+
+A verdict depends only on the stored state, so all managers agree on it.
 
 Invariant: missing evidence gives neither `BROKEN` nor `PASSED`.
 """
 
+import math
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
+from typing import NamedTuple
 
+from gtm.incidents.removed_names import names_removed_by
+from gtm.incidents.wording import abbreviate_names
+from gtm.model.change_samples import (
+    MIN_CALLS,
+    NOISE_DEVIATIONS,
+    ONSET_S,
+    OUTAGE_RATIO,
+    SETTLE_S,
+    SHARED_HOSTS,
+    ChangeSample,
+    Outcome,
+    OutcomeCount,
+)
 from gtm.model.ids import ClusterName, ServiceKey, ServiceName
 from gtm.model.plan import Liveness, RoutingPlan
 from gtm.model.recent_changes import RecentChange
 from gtm.model.signals import ResponseSample
 from gtm.model.world import World
-from gtm.routing.calls import response_samples, uncounted_clusters
+from gtm.routing.calls import change_samples, failing_callers, unwatched_clusters
 
-MIN_EXPECTED = 20
-_MIN_WINDOW_S = 9.0
-"""Two reports of the gateways. Failures within one report are a burst."""
-_TOLERANCE = 0.1
-"""The fraction of the calls that can succeed in an outage, or fail after a change that passes."""
-PASSED_WITHIN = f"failures replace at most {100 * _TOLERANCE:.0f} % of the usual successes"
-"""The limit of the verdict `PASSED`, as a clause."""
+_MIN_SHARE, _CRITICAL_SHARE = 0.01, 0.2
+
+_CONFIGURED = frozenset({Outcome.DENIED, Outcome.LIMITED, Outcome.REDIRECTED, Outcome.REJECTED})
+"""Only the gateways' configuration causes these."""
+_IN_TRANSIT = frozenset({Outcome.UNDELIVERED, Outcome.TIMEOUT, Outcome.CUT})
+"""The gateways cause these too, but so does a backend that restarts or hangs."""
+_OUTCOMES_BY_KIND: Mapping[str, frozenset[Outcome]] = {
+    **dict.fromkeys(("AuthorizationPolicy", "RequestAuthentication"), frozenset({Outcome.DENIED})),
+    **dict.fromkeys(("QuotaSpec", "QuotaSpecBinding"), frozenset({Outcome.LIMITED})),
+    **dict.fromkeys(("DnsZone", "DnsPublication", "Witness", "DrillPlan", "RecoveryPlan"), frozenset()),
+    "DestinationRule": _IN_TRANSIT | {Outcome.REJECTED},
+}
+"""The failures that a resource can cause at the gateways. The other kinds can cause all."""
+_PREDICATES: Mapping[str, str] = {
+    Outcome.CUT: "are cut after their headers",
+    Outcome.ABANDONED: "get no response",
+    Outcome.SLOW: "take more than {status} ms",
+    Outcome.BACKEND: "get status {status} from the backend",
+    Outcome.REDIRECTED: "are redirected",
+}
 
 
 class Verdict(StrEnum):
-    """What the responses so far say about a change."""
+    """What the calls so far say about a change."""
 
     BROKEN = "broken"
     PASSED = "passed"
@@ -38,215 +69,340 @@ class Verdict(StrEnum):
 
 
 class UnknownCause(StrEnum):
-    """Why the responses give no verdict, the most telling cause first."""
+    """Why the calls give no verdict, the most telling cause first."""
 
-    LOST_CLUSTER = "lost-cluster"
-    SWITCHOVER = "switchover"
-    SERVICE_DOWN = "service-down"
-    INTENDED = "intended"
-    EARLIER_OUTAGE = "earlier-outage"
-    LATER_CHANGE = "later-change"
-    PARTIAL_FAILURE = "partial-failure"
-    LOST_TRAFFIC = "lost-traffic"
-    NAME_REMOVED = "name-removed"
-    NOT_COUNTED = "not-counted"
-    TOO_LITTLE_TRAFFIC = "too-little-traffic"
+    DISTURBED = "disturbed"
+    """A lost cluster or a switchover can fail calls, or hide that they fail."""
+    FAILURES = "failures"
+    """Calls fail, but the change may not be the cause."""
+    SLOWER = "slower"
+    UNMEASURED = "unmeasured"
+    LITTLE_TRAFFIC = "little-traffic"
 
 
-_REASONS = {
-    UnknownCause.LOST_CLUSTER: "a cluster of the service is lost",
-    UnknownCause.SWITCHOVER: "a switchover is in progress",
-    UnknownCause.SERVICE_DOWN: "calls succeeded after the change, until the service lost its endpoints",
-    UnknownCause.INTENDED: "calls fail after a deliberate shutdown",
-    UnknownCause.EARLIER_OUTAGE: "calls already failed before the change",
-    UnknownCause.LATER_CHANGE: "calls began to fail only after a later change",
-    UnknownCause.PARTIAL_FAILURE: "more calls fail than before, but too few to call the service broken",
-    UnknownCause.LOST_TRAFFIC: "most calls have stopped reaching the gateways",
-    UnknownCause.NAME_REMOVED: "clients still ask for a name that was removed from DNS",
-    UnknownCause.NOT_COUNTED: "some gateways have not reported their responses",
-    UnknownCause.TOO_LITTLE_TRAFFIC: "there is too little traffic",
-}
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Harm:
+    """The failures of one service that count against a change."""
+
+    service: ServiceName
+    text: str
+    """What fails and how, as a clause."""
+    share: float = 1.0
+    clusters: tuple[ClusterName, ...] = ()
+    """The callers' clusters. It is empty if clients fail in DNS."""
+    outcomes: frozenset[str] = frozenset()
+    """The gateways' own failures. It is empty for an outage, whose origin is unknown."""
+
+    @property
+    def is_critical(self) -> bool:
+        return self.share >= _CRITICAL_SHARE
 
 
-@dataclass(frozen=True, slots=True)
-class ChangeVerdict:
-    """A verdict, and the services to which it applies. Only `UNKNOWN` has a cause."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Judgement:
+    """A verdict, and the services to which it applies. `BROKEN` holds for as long as the failures last."""
 
     verdict: Verdict
-    services: tuple[ServiceName, ...]
+    services: tuple[ServiceName, ...] = ()
+    detail: str = ""
+    """The evidence, or what is missing, as clauses."""
     cause: UnknownCause | None = None
+    harms: tuple[Harm, ...] = ()
+    other_suspects: tuple[int, ...] = ()
+    """The other changes in effect that the same failures blame, newest first."""
 
-    @property
-    def reason(self) -> str:
-        """Why the verdict is unknown, as a clause."""
-        return _REASONS[self.cause] if self.cause else ""
+
+class _Doubt(NamedTuple):
+    cause: UnknownCause
+    text: str
+    service: ServiceName = ""
 
 
 @dataclass(frozen=True, slots=True)
-class ServiceResponses:
-    """One service's samples by calling cluster, and the requests per second of the clusters without one."""
+class _Calls:
+    """One service's requests, or its connections, since a change. The samples are by calling cluster."""
 
-    samples: Mapping[ClusterName, ResponseSample]
-    uncounted_per_s: float = 0.0
+    service: ServiceName
+    is_tcp: bool
+    samples: Mapping[ClusterName, ChangeSample]
 
     @property
-    def failing(self) -> dict[ClusterName, ResponseSample]:
-        return {cluster: sample for cluster, sample in self.samples.items() if sample.is_failing}
+    def total(self) -> int:
+        return sum(sample.calls for sample in self.samples.values())
 
-    def is_outage(self, failing: Collection[ResponseSample]) -> bool:
-        """Return whether these failures replace the successes. Calls that nobody counts may all succeed."""
-        lasting = [sample for sample in failing if sample.window_s >= _MIN_WINDOW_S]
-        if sum(sample.expected for sample in lasting) < MIN_EXPECTED:
-            return False
-        lost_per_s = sum((sample.expected - sample.successes) / sample.window_s for sample in failing)
-        successes_per_s = self.uncounted_per_s + sum(
-            sample.successes / sample.window_s for sample in self.samples.values()
+    @property
+    def successes(self) -> int:
+        return sum(sample.successes for sample in self.samples.values())
+
+    @property
+    def usual_successes(self) -> float:
+        return sum(sample.usual_per_s * sample.window_s for sample in self.samples.values())
+
+    @property
+    def lost_successes(self) -> float:
+        """The successes that are missing, or 0 if chance can explain that."""
+        lost = self.usual_successes - self.successes
+        variance = sum(each.variance(each.usual_per_s * each.window_s) for each in self.samples.values())
+        return lost if _is_clear(lost, variance) else 0.0
+
+    def describe(self, count: float, example: OutcomeCount) -> str:
+        predicate = _PREDICATES.get(example.outcome, "get status {status} from the gateways")
+        noun = "connections" if self.is_tcp else "calls"
+        predicate = "are closed by the gateways" if self.is_tcp else predicate.format(status=example.status)
+        target = self.service or "hosts that only routes define"
+        return f"{count:.0f} of {max(count, self.total):.0f} {noun} to {target} {predicate}"
+
+
+def judge(
+    world: World,
+    plan: RoutingPlan,
+    change: RecentChange,
+    changes: Sequence[RecentChange] = (),
+    services: Collection[ServiceName] | None = None,
+) -> Judgement:
+    """Judge one of the recent `changes`, for these services or for all that it affects."""
+
+    def is_wanted(service: ServiceName) -> bool:
+        return services is None or service in services
+
+    if harms := [harm for harm in _harms(world, plan, change) if is_wanted(harm.service)]:
+        return Judgement(
+            verdict=Verdict.BROKEN,
+            services=tuple(sorted({harm.service for harm in harms} - {""})),
+            detail=_clauses([harm.text for harm in harms]),
+            harms=tuple(harms),
+            other_suspects=tuple(_other_suspects(world, plan, change, changes, harms)),
         )
-        return successes_per_s <= _TOLERANCE * (successes_per_s + lost_per_s)
-
-
-def service_responses(world: World) -> dict[ServiceName, ServiceResponses]:
-    """Return the responses of the services that have a sample."""
-    samples = response_samples(world)
-    uncounted = defaultdict[ServiceName, float](float)
-    for cluster, shards in world.loads.items() if samples else ():
-        for load in (load for report in shards.values() for load in report.loads):
-            is_missing = load.service in samples and cluster not in samples[load.service]
-            if is_missing and world.has_member_agent(cluster):
-                uncounted[load.service] += load.requests_per_second
-    return {name: ServiceResponses(by_cluster, uncounted[name]) for name, by_cluster in samples.items()}
-
-
-def service_verdict(world: World, plan: RoutingPlan, record: int, service: ServiceName) -> ChangeVerdict:
-    """Return the verdict on the change with this audit record for one service."""
-    return _verdict(world, plan, record, service, service_responses(world).get(service, ServiceResponses({})))
-
-
-def change_verdict(world: World, plan: RoutingPlan, change: RecentChange) -> ChangeVerdict:
-    """Return the affected services' worst verdict. Quiet services do not keep the others from passing."""
-    responses = service_responses(world)
-    services = sorted(name for name in {*responses, *plan.services} if change.affects(name))
-    verdicts = [
-        _verdict(world, plan, change.record, name, responses.get(name) or _without_samples(world, name))
-        for name in services
+    measured = [calls for calls in _calls_since(world, change) if is_wanted(calls.service)]
+    tested = sorted({calls.service for calls in measured if _is_tested(calls)})
+    doubts = [
+        *(doubt for calls in measured for doubt in _doubts_about_calls(change, calls)),
+        *(each for each in _other_doubts(world, plan, change, tested) if is_wanted(each.service)),
+        *_unmeasured(world, plan, change, tested),
     ]
-    telling = [each for each in verdicts if each.cause is not UnknownCause.TOO_LITTLE_TRAFFIC]
-    worst = _worst(telling or verdicts)
-    if worst.verdict is Verdict.PASSED or worst.cause is UnknownCause.TOO_LITTLE_TRAFFIC:
-        cause = _unseen_callers(world, change)
-        return ChangeVerdict(Verdict.UNKNOWN, worst.services, cause) if cause else worst
-    return worst
-
-
-def _unseen_callers(world: World, change: RecentChange) -> UnknownCause | None:
-    """Return why some callers may fail although no sample shows it."""
-    if change.may_remove_names and any(heartbeat.removed_names for heartbeat in world.heartbeats.values()):
-        return UnknownCause.NAME_REMOVED
-    return UnknownCause.NOT_COUNTED if uncounted_clusters(world) else None
-
-
-def recovery_verdict(
-    world: World, plan: RoutingPlan, undo_record: int, services: Iterable[ServiceName]
-) -> ChangeVerdict:
-    """Return `PASSED` if the calls of all these services succeed after an undo, and `BROKEN` if any fail."""
-    responses = service_responses(world)
-    verdicts = []
-    for name in services:
-        of_service = responses.get(name, ServiceResponses({}))
-        if of_service.failing and not _disturbance(world, plan, name):
-            verdicts.append(ChangeVerdict(Verdict.BROKEN, (name,)))
-        else:
-            verdicts.append(_verdict(world, plan, undo_record, name, of_service))
-    return _worst(verdicts)
-
-
-def _without_samples(world: World, service: ServiceName) -> ServiceResponses:
-    """Return the traffic at the service's endpoints, which shows that its callers are not counted."""
-    signals = world.current_signals(ServiceKey.parse(service)).values()
-    return ServiceResponses({}, sum(signal.requests_per_second for signal in signals))
-
-
-def _worst(verdicts: Collection[ChangeVerdict]) -> ChangeVerdict:
-    ranking = [
-        (Verdict.BROKEN, None),
-        *((Verdict.UNKNOWN, cause) for cause in UnknownCause),
-        (Verdict.PASSED, None),
-    ]
-    for verdict, cause in ranking:
-        alike = [each for each in verdicts if (each.verdict, each.cause) == (verdict, cause)]
-        if alike:
-            return ChangeVerdict(verdict, tuple(name for each in alike for name in each.services), cause)
-    return ChangeVerdict(Verdict.UNKNOWN, (), UnknownCause.TOO_LITTLE_TRAFFIC)
-
-
-def _verdict(
-    world: World, plan: RoutingPlan, record: int, service: ServiceName, responses: ServiceResponses
-) -> ChangeVerdict:
-    failing = responses.failing.values()
-    if has_outlived(plan, record, service, failing):
-        return ChangeVerdict(
-            Verdict.UNKNOWN, (service,), _disturbance(world, plan, service) or UnknownCause.SERVICE_DOWN
-        )
-    cause = _disturbance(world, plan, service) or (
-        _why_not_broken(record, responses) if failing else _why_not_passed(record, responses)
+    if not tested:
+        doubts.append(_Doubt(UnknownCause.LITTLE_TRAFFIC, "too few calls succeed through the gateways"))
+    if not doubts:
+        detail = f"calls to {abbreviate_names(tested)} succeed, with no new failure or large rise in latency"
+        return Judgement(verdict=Verdict.PASSED, services=tuple(tested), detail=detail)
+    doubts.sort(key=lambda doubt: list(UnknownCause).index(doubt.cause))
+    return Judgement(
+        verdict=Verdict.UNKNOWN,
+        services=tuple(sorted({doubt.service for doubt in doubts} - {""})),
+        detail=_clauses([doubt.text for doubt in doubts]),
+        cause=doubts[0].cause,
     )
-    if cause:
-        return ChangeVerdict(Verdict.UNKNOWN, (service,), cause)
-    return ChangeVerdict(Verdict.BROKEN if failing else Verdict.PASSED, (service,))
 
 
-def has_outlived(
-    plan: RoutingPlan, record: int, service: ServiceName, failing: Collection[ResponseSample]
-) -> bool:
-    """Return whether calls succeeded after a change, and now fail for lack of a healthy endpoint."""
-    planned = plan.services.get(service)
-    if planned is None or any(counts.healthy or counts.degraded for counts in planned.clusters.values()):
+def broken_changes(
+    world: World, plan: RoutingPlan, changes: Sequence[RecentChange]
+) -> Iterator[tuple[RecentChange, Judgement]]:
+    """Yield the changes whose calls fail now, newest first. Failures can outlast the recent `changes`."""
+    is_intended = {each.record: each.is_intended for _, each in change_samples(world) if each.is_failing}
+    for sample in (each for samples in failing_callers(world).values() for each in samples.values()):
+        is_intended = dict.fromkeys(sample.changes, sample.is_intended) | is_intended
+    known = {change.record: change for change in changes}
+    for record in sorted(is_intended, reverse=True):
+        change = known.get(record) or RecentChange(record=record, intended=is_intended[record])
+        if (judgement := judge(world, plan, change)).verdict is Verdict.BROKEN:
+            yield change, judgement
+
+
+def is_outage(world: World, service: ServiceName, failing: Mapping[ClusterName, ResponseSample]) -> bool:
+    """Return whether these failures replace the service's successes. Other clusters' calls all succeed."""
+    if sum(sample.expected for sample in failing.values() if sample.window_s >= SETTLE_S) < 2 * MIN_CALLS:
         return False
-    return bool(failing) and all(record <= sample.survived_change for sample in failing)
+    lost_per_s = sum((sample.expected - sample.successes) / sample.window_s for sample in failing.values())
+    successes_per_s = sum(sample.successes / sample.window_s for sample in failing.values()) + sum(
+        load.requests_per_second
+        for cluster, shards in world.loads.items()
+        if cluster not in failing and world.has_member_agent(cluster)
+        for report in shards.values()
+        for load in report.loads
+        if load.service == service
+    )
+    return successes_per_s <= OUTAGE_RATIO * (successes_per_s + lost_per_s)
 
 
-def _disturbance(world: World, plan: RoutingPlan, service: ServiceName) -> UnknownCause | None:
-    """Return another event that can fail the service's calls, or hide that they fail."""
+def _harms(world: World, plan: RoutingPlan, change: RecentChange) -> list[Harm]:
+    found = [*_outages(world, plan, change)]
+    for calls in _calls_since(world, change):
+        if calls.service != SHARED_HOSTS and calls.service not in change.scope.created:
+            is_disturbed = _disturbance(world, plan, calls.service) is not None
+            found += _gateway_failures(change, calls, is_disturbed=is_disturbed)
+    return [*found, *_lost_names(world, plan, change)]
+
+
+def _calls_since(world: World, change: RecentChange) -> list[_Calls]:
+    groups = defaultdict[tuple[ServiceName, bool], dict[ClusterName, ChangeSample]](dict)
+    for cluster, sample in change_samples(world):
+        if sample.record == change.record:
+            groups[sample.service, sample.is_tcp][cluster] = sample
+    return [_Calls(*key, groups[key]) for key in sorted(groups)]
+
+
+def _possible_outcomes(change: RecentChange) -> frozenset[Outcome]:
+    """A manager forgets the resources of an old change, which may then have caused any failure."""
+    kinds = {name.partition("/")[0] for name in change.resources} or {""}
+    return frozenset().union(*(_OUTCOMES_BY_KIND.get(kind, _CONFIGURED | _IN_TRANSIT) for kind in kinds))
+
+
+def _gateway_failures(change: RecentChange, calls: _Calls, *, is_disturbed: bool) -> Iterator[Harm]:
+    """Apply the first rule."""
+    possible = _possible_outcomes(change) - (_IN_TRANSIT if is_disturbed else frozenset())
+
+    def is_blamed(each: OutcomeCount) -> bool:
+        follows_change = each.began_after == change.record or each.began_s < SETTLE_S
+        if each.outcome not in possible or not each.reports or not follows_change:
+            return False
+        if each.outcome in _IN_TRANSIT:
+            return each.began_s < ONSET_S and each.reports > 2
+        # A redirect that clients follow, and a scanner that starts later, add calls and replace none.
+        may_be_added = each.outcome == Outcome.REDIRECTED or each.began_s >= ONSET_S
+        return each.reports > 1 and (not may_be_added or calls.lost_successes > 0)
+
+    blamed = [(name, each) for name, sample in calls.samples.items() for each in sample.failures]
+    rise = sum(each.count - each.expected for _, each in blamed)
+    blamed = [(name, each) for name, each in blamed if is_blamed(each)]
+    count = sum(each.new for _, each in blamed)
+    is_ongoing = any(each.is_ongoing for _, each in blamed)
+    if is_ongoing and count >= max(MIN_CALLS, _MIN_SHARE * calls.total) and 2 * rise >= count:
+        yield Harm(
+            service=calls.service,
+            text=calls.describe(count, max((each for _, each in blamed), key=lambda each: each.new)),
+            share=count / calls.total,
+            clusters=tuple(sorted({name for name, _ in blamed})),
+            outcomes=frozenset(each.outcome for _, each in blamed),
+        )
+
+
+def _outages(world: World, plan: RoutingPlan, change: RecentChange) -> Iterator[Harm]:
+    """Apply the second rule to calls. An agent lists the changes that shortly precede an outage."""
+    for service, samples in failing_callers(world).items() if _possible_outcomes(change) else ():
+        blamed = {
+            cluster: sample
+            for cluster, sample in samples.items()
+            if change.record in sample.changes
+            and change.record > sample.survived_change
+            and sample.usual_per_s
+            and not (sample.is_server_failure and _disturbance(world, plan, service))
+        }
+        if blamed and is_outage(world, service, blamed):
+            worst = max(blamed.values(), key=lambda sample: sample.failures)
+            failures, successes = (
+                sum(each.failures for each in blamed.values()),
+                sum(each.successes for each in blamed.values()),
+            )
+            text = f"{failures} of {failures + successes} calls to {service} {worst.outcome}"
+            yield Harm(service=service, text=text, clusters=tuple(blamed))
+
+
+def _lost_names(world: World, plan: RoutingPlan, change: RecentChange) -> Iterator[Harm]:
+    """Apply the second rule to names. Only its GlobalService can take a service's healthy addresses away."""
+    owners = dict(change.previous_hosts)
+    for host in names_removed_by(world, change):
+        yield Harm(service=owners.get(host, ""), text=f"clients still ask for the removed name {host}")
+    for name in change.scope.reconfigured:
+        service, ledger = plan.services.get(name), world.service_ledgers.get(ServiceKey.parse(name))
+        if service and service.hosts and ledger and _is_down(plan, name):
+            after_s = max((each.since for each in ledger.out.values()), default=-math.inf) - change.plan_time
+            if 0 <= after_s <= ONSET_S and not _disturbance(world, plan, name):
+                yield Harm(service=name, text=f"{abbreviate_names(service.hosts)} has no healthy address")
+
+
+def _other_suspects(
+    world: World, plan: RoutingPlan, change: RecentChange, changes: Sequence[RecentChange], own: Sequence[Harm]
+) -> Iterator[int]:
+    """A change is no suspect of failures that its baseline has, so only one that is close in time can be."""
+    if any(not harm.clusters for harm in own):
+        return  # No other change has taken these names.
+    for other in sorted(changes, key=lambda each: -each.record):
+        is_close = abs(other.plan_time - change.plan_time) < 2 * SETTLE_S
+        if is_close and other.record != change.record and not (other.undone_by or other.undoes):
+            theirs = _harms(world, plan, other)
+            if all(
+                any(
+                    each.service == harm.service and (not harm.outcomes or each.outcomes & harm.outcomes)
+                    for each in theirs
+                )
+                for harm in own
+            ):
+                yield other.record
+
+
+def _is_tested(calls: _Calls) -> bool:
+    lasting = sum(each.successes for each in calls.samples.values() if each.window_s >= SETTLE_S)
+    return lasting >= 2 * MIN_CALLS
+
+
+def _doubts_about_calls(change: RecentChange, calls: _Calls) -> Iterator[_Doubt]:
+    """Failures that only the change's configuration can cause count at any share."""
+    by_kind = defaultdict[tuple[str, int], list[tuple[ChangeSample, OutcomeCount]]](list)
+    for sample in calls.samples.values():
+        for each in sample.outcomes:
+            by_kind[each.outcome, each.status].append((sample, each))
+    own, has_slow_calls = _CONFIGURED & _possible_outcomes(change), False
+    for (outcome, _), counts in sorted(by_kind.items(), reverse=True):
+        excess = sum(each.count - each.expected for _, each in counts)
+        if not _is_clear(excess, sum(sample.variance(each.expected) for sample, each in counts)):
+            continue
+        text = calls.describe(excess, counts[0][1])
+        if outcome == Outcome.SLOW:
+            if excess >= max(MIN_CALLS, _MIN_SHARE * calls.total) and not has_slow_calls:
+                has_slow_calls = True
+                yield _Doubt(UnknownCause.SLOWER, f"{text}, at least twice as long as before", calls.service)
+        elif outcome in own or (calls.service != SHARED_HOSTS and excess >= _MIN_SHARE * calls.total):
+            yield _Doubt(UnknownCause.FAILURES, text, calls.service)
+    # Callers that cannot resolve the name or connect reach no gateway, so a loss of traffic is no success.
+    if calls.lost_successes > calls.successes and calls.total < calls.usual_successes / 2:
+        text = f"most {'connections' if calls.is_tcp else 'calls'} to {calls.service} have stopped arriving"
+        yield _Doubt(UnknownCause.LITTLE_TRAFFIC, text, calls.service)
+
+
+def _other_doubts(
+    world: World, plan: RoutingPlan, change: RecentChange, tested: Collection[ServiceName]
+) -> Iterator[_Doubt]:
+    failing = failing_callers(world)
+    for name in sorted(filter(change.affects, {*plan.services, *failing})):
+        if disturbance := _disturbance(world, plan, name):
+            yield _Doubt(UnknownCause.DISTURBED, disturbance, name)
+        elif name in failing:
+            clusters, worst = abbreviate_names(list(failing[name])), next(iter(failing[name].values()))
+            yield _Doubt(UnknownCause.FAILURES, f"calls to {name} from {clusters} {worst.outcome}", name)
+        elif name in change.scope.reconfigured and name not in tested and _is_down(plan, name):
+            yield _Doubt(UnknownCause.FAILURES, f"{name} has no healthy endpoint", name)
+
+
+def _unmeasured(
+    world: World, plan: RoutingPlan, change: RecentChange, tested: Collection[ServiceName]
+) -> Iterator[_Doubt]:
+    parts = [*change.scope.unmeasured]
+    parts += [f"what {name} loses, as it is idle" for name in change.scope.losing if name not in tested]
+    lost = {name for name, cluster in plan.clusters.items() if cluster.liveness is Liveness.LOST}
+    if clusters := sorted(unwatched_clusters(world, change.record) - lost):
+        parts.append(f"all calls at the gateways of {abbreviate_names(clusters)}")
+    return (_Doubt(UnknownCause.UNMEASURED, f"gtm did not measure {part}") for part in parts)
+
+
+def _disturbance(world: World, plan: RoutingPlan, service: ServiceName) -> str | None:
     key = ServiceKey.parse(service)
     for cluster in world.services.get(key, ()):
         if cluster in plan.clusters and plan.clusters[cluster].liveness is Liveness.LOST:
-            return UnknownCause.LOST_CLUSTER
+            return f"cluster {cluster} is lost"
     active = world.active.get(key)
-    return UnknownCause.SWITCHOVER if active and active.switchover else None
+    return f"a switchover of {service} is in progress" if active and active.switchover else None
 
 
-def _why_not_broken(record: int, responses: ServiceResponses) -> UnknownCause | None:
-    failing = responses.failing.values()
-    if unrelated := [sample for sample in failing if record not in sample.changes]:
-        is_later = all(record < min(sample.changes, default=0) for sample in unrelated)
-        return UnknownCause.LATER_CHANGE if is_later else UnknownCause.EARLIER_OUTAGE
-    if any(sample.is_intended for sample in failing):
-        return UnknownCause.INTENDED
-    if not any(sample.usual_per_s for sample in failing):
-        return UnknownCause.EARLIER_OUTAGE
-    if any(record <= sample.survived_change and record < sample.changes[-1] for sample in failing):
-        return UnknownCause.LATER_CHANGE
-    if responses.is_outage(failing):
-        return None
-    return UnknownCause.PARTIAL_FAILURE
+def _is_down(plan: RoutingPlan, service: ServiceName) -> bool:
+    return not any(each.healthy or each.degraded for each in plan.services[service].clusters.values())
 
 
-def _why_not_passed(record: int, responses: ServiceResponses) -> UnknownCause | None:
-    samples = [sample for sample in responses.samples.values() if record in sample.changes]
-    usual = sum(sample.usual_per_s * sample.window_s for sample in samples)
-    successes = sum(sample.successes for sample in samples)
-    replaced = sum(max(0.0, sample.expected - sample.successes) for sample in samples)
-    if replaced > _TOLERANCE * (successes + replaced):
-        return UnknownCause.PARTIAL_FAILURE
-    counted_per_s = sum(sample.successes / sample.window_s for sample in samples)
-    if len(samples) < len(responses.samples) or responses.uncounted_per_s > _TOLERANCE * counted_per_s:
-        return UnknownCause.NOT_COUNTED
-    lasting_successes = sum(sample.successes for sample in samples if sample.window_s >= _MIN_WINDOW_S)
-    if lasting_successes >= MIN_EXPECTED and 2 * successes >= usual:
-        return None
-    # Callers that cannot resolve the name or connect reach no gateway, so a loss of traffic is no success.
-    return (
-        UnknownCause.LOST_TRAFFIC
-        if successes < usual / 2 and usual >= 2 * MIN_EXPECTED
-        else UnknownCause.TOO_LITTLE_TRAFFIC
-    )
+def _is_clear(excess: float, variance: float) -> bool:
+    """Return whether chance cannot explain a difference. It can explain one or two calls of any kind."""
+    return excess > 2 and excess > NOISE_DEVIATIONS * math.sqrt(variance)
+
+
+def _clauses(texts: Sequence[str]) -> str:
+    first, second, third, *rest = [*dict.fromkeys(texts), "", ""]
+    more = sum(map(bool, rest))
+    return "; ".join(filter(None, (first, second, third, f"and {more} more" if more else "")))

@@ -12,11 +12,13 @@ from bisect import bisect_left
 from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from enum import StrEnum
+from http import HTTPStatus
 from itertools import zip_longest
 
 import msgspec
 from msgspec.structs import replace
 
+from gtm.model.change_samples import ChangeSample
 from gtm.model.ids import CountPerLatencyBucket, HttpStatus, RequestCount, ServiceKey, ServiceName, SubsetName
 
 LATENCY_BOUNDS_MS = tuple(math.exp2(power) for power in range(16))
@@ -235,9 +237,8 @@ class CallSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
 class ResponseSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The responses that a service's callers got from one cluster's gateways, within `window_s`.
 
-    With `is_failing`, the window begins where failures replaced the successes, and the sample exists for as
-    long as they do. Otherwise it begins after the last of `changes`, and the sample exists for three minutes.
-    Changes are audit record numbers, so they order events on different machines without a clock.
+    The window begins where failures replaced the successes, and the sample exists for as long as they do.
+    Agents of the minimum version also write samples without `is_failing`, which have no use here.
     """
 
     service: ServiceName
@@ -246,16 +247,16 @@ class ResponseSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     """The successes per second before the window."""
     successes: RequestCount = 0
     failures: RequestCount = 0
-    """The responses from 400 on and the abandoned calls, beyond their usual rate."""
+    """The failed, redirected and abandoned calls, beyond their usual rate."""
     is_failing: bool = False
     status: HttpStatus = ABANDONED
     """The most frequent status of the failures."""
     is_host_unknown: bool = False
     """Whether most failures were for other or unknown hosts, and are matched only by their timing."""
     changes: tuple[int, ...] = ()
-    """The recent changes that affect the service and precede the window, oldest first."""
+    """The audit records that affect the service and shortly precede the window, oldest first."""
     survived_change: int = 0
-    """The newest of `changes` after which calls still succeeded for a while."""
+    """The newest of `changes` that is no suspect. Only agents of the minimum version list those."""
     is_intended: bool = False
     """Whether the failures follow a change that was marked as a deliberate shutdown."""
 
@@ -267,11 +268,13 @@ class ResponseSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     @property
     def is_server_failure(self) -> bool:
         """Whether the failures are of a kind that callers cannot cause by sending bad requests."""
-        return not self.is_host_unknown and not 400 <= self.status < 500
+        return not self.is_host_unknown and not 300 <= self.status < 500
 
     @property
     def outcome(self) -> str:
         """What most of the failed calls get, as a predicate."""
+        if self.status == HTTPStatus.OK:
+            return "are cut after their headers"
         return "get no response" if self.status == ABANDONED else f"get status {self.status}"
 
 
@@ -282,7 +285,10 @@ class SignalReport(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     calls: tuple[CallSample, ...] = ()
     """Set only in `CALLS_SHARD`."""
     responses: tuple[ResponseSample, ...] = ()
-    """Set only in `RESPONSES_SHARD`."""
+    """Set only in `RESPONSES_SHARD`, as are the next two."""
+    changes: tuple[ChangeSample, ...] = ()
+    watched: tuple[int, ...] = ()
+    """The audit records since which the gateways have counted every call, and `changes` omits none."""
 
 
 def signal_shard(service: ServiceKey | str) -> str:

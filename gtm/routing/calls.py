@@ -3,20 +3,31 @@
 
 from collections.abc import Iterator
 
+from gtm.model.change_samples import MIN_CALLS, ChangeSample, Outcome
 from gtm.model.document.gray_failure import DEFAULT_GRAY_FAILURE
 from gtm.model.ids import ClusterName, ServiceKey, ServiceName
-from gtm.model.signals import RESPONSES_SHARD, CallSample, ResponseSample, Signal
+from gtm.model.signals import RESPONSES_SHARD, CallSample, ResponseSample, Signal, SignalReport
 from gtm.model.world import World
 
+_ERRORS = frozenset(Outcome) - {Outcome.BACKEND, Outcome.ABANDONED, Outcome.REDIRECTED}
 
-def response_samples(world: World) -> dict[ServiceName, dict[ClusterName, ResponseSample]]:
-    """Return the samples by service and calling cluster, without silent agents and deleted clusters."""
-    samples: dict[ServiceName, dict[ClusterName, ResponseSample]] = {}
+
+def _response_reports(world: World) -> Iterator[tuple[ClusterName, SignalReport]]:
+    """Omit silent agents and deleted clusters."""
     for cluster, shards in sorted(world.signal_reports.items()):
         if RESPONSES_SHARD in shards and world.has_member_agent(cluster):
-            for sample in shards[RESPONSES_SHARD].responses:
-                samples.setdefault(sample.service, {})[cluster] = sample
-    return samples
+            yield cluster, shards[RESPONSES_SHARD]
+
+
+def change_samples(world: World) -> Iterator[tuple[ClusterName, ChangeSample]]:
+    """Yield the calls since each recent change, with the callers' cluster."""
+    return ((cluster, sample) for cluster, report in _response_reports(world) for sample in report.changes)
+
+
+def unwatched_clusters(world: World, record: int) -> set[ClusterName]:
+    """Return the clusters whose gateways may have failed calls since a change that no sample shows."""
+    serving = {name for name, each in world.gateways.items() if any(one.connected for one in each.values())}
+    return serving - {cluster for cluster, report in _response_reports(world) if record in report.watched}
 
 
 def uncounted_clusters(world: World) -> list[ClusterName]:
@@ -45,10 +56,10 @@ def failing_callers(world: World) -> dict[ServiceName, dict[ClusterName, Respons
     Without a change, failures at unknown hosts may be a scan that began when the callers left.
     """
     failing: dict[ServiceName, dict[ClusterName, ResponseSample]] = {}
-    for service, samples in response_samples(world).items():
-        for cluster, sample in samples.items():
+    for cluster, report in _response_reports(world):
+        for sample in report.responses:
             if sample.is_failing and (sample.changes or not sample.is_host_unknown):
-                failing.setdefault(service, {})[cluster] = sample
+                failing.setdefault(sample.service, {})[cluster] = sample
     return failing
 
 
@@ -58,6 +69,11 @@ def failing_calls(world: World) -> dict[ServiceName, dict[ClusterName, Signal]]:
     for cluster, sample in world.current_calls():
         if sample.service and sample.fails(DEFAULT_GRAY_FAILURE.error_rate):
             calls.setdefault(sample.service, {})[cluster] = sample.signal
+    for cluster, since in change_samples(world):
+        new = round(sum(each.new for each in since.failures if each.is_ongoing and each.outcome in _ERRORS))
+        if since.service and new >= max(MIN_CALLS, DEFAULT_GRAY_FAILURE.error_rate * since.calls):
+            signal = Signal(attempts=since.calls, errors=new, window_s=since.window_s)
+            calls.setdefault(since.service, {})[cluster] = signal
     for service, samples in failing_callers(world).items():
         for cluster, each in samples.items():
             signal = Signal(

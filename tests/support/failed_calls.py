@@ -21,7 +21,8 @@ from gtm.xds.gateway import bootstrap
 from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.server.load_reports import INTERVAL_S
 from gtm_agent.signals._calls import CallWriter
-from gtm_agent.signals._responses import ResponseWriter, SeenChange
+from gtm_agent.signals._change_watches import SeenChange
+from gtm_agent.signals._responses import ResponseWriter
 from gtm_agent.signals.gateways import GatewaySignals
 from gtm_agent.signals.writer import SignalWriter
 from tests.support.envoy import eventually
@@ -43,7 +44,8 @@ class SignalFeed:
         """Let every agent see the audit record of a RecentChange, just after its last report."""
         self._update()
         for name in self._sites:
-            seen = SeenChange(change.record, self._read[name] * INTERVAL_S, change.affects, change.intended)
+            now_s = self._read[name] * INTERVAL_S
+            seen = SeenChange(change.record, now_s, change.affects, change.intended, change.undoes)
             self._counters[name].responses.note_change(seen)
 
     def want(self, etcd_key, value):
@@ -77,7 +79,7 @@ class SignalFeed:
                 counters.record(name, replace(load, attempts_interval_s=INTERVAL_S), now_s, [name])
                 signal_writer.update(counters.signals, now_s)
                 call_writer.update(counters.calls.samples, now_s)
-                self._response_writers[name].update(counters.responses.samples)
+                self._response_writers[name].update(counters.responses.report)
 
 
 def report_frequently(monkeypatch):

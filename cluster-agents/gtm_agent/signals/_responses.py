@@ -1,24 +1,32 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Samples the responses that each service's callers get, and writes the samples. Callers pass in the time.
+"""Finds the outages that each service's callers see, and writes all samples. Callers pass in the time.
 
-A service has a sample only after a change that affects it, and while failures replace its successes. So a
-fleet in which nothing happens writes nothing. gtm.incidents.change_verdict adds up the clusters' samples.
+A service has a sample only while failures replace its successes, and after a change that affects it
+(gtm_agent.signals._change_watches). So a fleet in which nothing happens writes nothing.
 """
 
 import math
 from collections import Counter, defaultdict, deque
-from collections.abc import Callable, Collection, Iterable, Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from http import HTTPStatus
-from typing import NamedTuple
 
 import msgspec
 
+from gtm.model.change_samples import MIN_CALLS, ONSET_S, OUTAGE_RATIO, SETTLE_S, ChangeSample
+from gtm.model.recent_changes import STALE_AFTER_S, WATCH_WINDOW_S
 from gtm.model.signals import RESPONSES_SHARD, ResponseSample, SignalReport
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.xds.resources.telemetry.response_stats import FailureSeries
 from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad
+from gtm_agent.signals._change_watches import (
+    HISTORY_INTERVALS,
+    MAX_SAMPLES,
+    QUOTA_PERIOD_S,
+    ChangeWatches,
+    SeenChange,
+)
 from gtm_agent.signals._usual_responses import (
     FailureKind,
     Responses,
@@ -28,39 +36,21 @@ from gtm_agent.signals._usual_responses import (
 )
 from gtm_agent.signals.writer import EtcdKeyPublisher
 
-_BLAME_S = 120.0 + INTERVAL_S
-"""Failures must begin within two minutes of a change. The gateways report them up to an interval later."""
-_WATCH_S = 180.0
-_SETTLE_S = 10.0
-"""After this time, a change has reached the gateways."""
-_HISTORY_INTERVALS = 24
 _FORGET_S = 900.0
-"""An idle service keeps its samples until its smoothed load has faded, because that load counts otherwise."""
+"""An idle service keeps its history for this long, because its callers may send rare bursts."""
 _RESUME_S = 60.0
-_QUOTA_PERIOD_S = 60.0
-"""An ordinary quota rejects every call until its period ends."""
 _RATE_LIMITED = FailureKind(HTTPStatus.TOO_MANY_REQUESTS)
-_MIN_QUIET_S, _MIN_RECENT_CALLS = 15.0, 12
-_START_RATIO, _END_RATIO = 0.1, 0.25
-"""The fractions of successes at which an outage starts and ends."""
-_MIN_CALLS_AFTER_CHANGE, _MIN_CALLS = 3, 10
+_MIN_QUIET_S = 15.0
+_END_RATIO = 0.25
+"""The fraction of successes at which an outage ends."""
+_MIN_CALLS_AFTER_CHANGE = 3
 """The calls that make a sample worth writing. The managers add up the small samples of several clusters."""
-_MAX_SAMPLES, _MAX_CHANGES, _MAX_CHANGES_PER_SAMPLE = 500, 256, 16
-_SETTLED_FAILURES, _SETTLED_WINDOW_S, _REWRITE_GROWTH = 40, 300.0, 1.4
-
-
-class SeenChange(NamedTuple):
-    """An audit record that changed resources, with the time at which this agent saw it."""
-
-    record: int
-    seen_at_s: float
-    affects: Callable[[str], bool]
-    is_intended: bool = False
+_REWRITE_GROWTH = 1.4
 
 
 @dataclass(slots=True)
 class _Window:
-    """The responses since a change or since the start of an outage. `sample` has all but the counts."""
+    """The responses since the start of an outage. `sample` has all but the counts."""
 
     sample: ResponseSample
     usual: UsualResponses
@@ -83,7 +73,7 @@ class _Window:
         failures = self.usual.new_failures(self.total)
         own = Counter({kind: count for kind, count in failures.items() if not kind.is_host_unknown})
         is_explained = own and 2 * own.total() >= self.usual.successes_per_s * self.total.duration_s
-        return own if is_explained or not self.sample.is_failing else failures
+        return own if is_explained else failures
 
 
 @dataclass(slots=True)
@@ -91,7 +81,7 @@ class _Outage:
     """A run of intervals with failures and hardly any successes. Most runs end before they are reported."""
 
     window: _Window
-    recent: deque[Responses] = field(default_factory=lambda: deque(maxlen=_HISTORY_INTERVALS))
+    recent: deque[Responses] = field(default_factory=lambda: deque(maxlen=HISTORY_INTERVALS))
     reported: ResponseSample | None = None
     may_be_quota: bool = True
     """False if the failures began with a change, and no call was rate-limited before that."""
@@ -115,16 +105,16 @@ class _Outage:
             INTERVAL_S if usual.longest_pause_s > INTERVAL_S else 0
         ):
             return False
-        if sample.status == _RATE_LIMITED.status and sample.window_s <= _QUOTA_PERIOD_S and self.may_be_quota:
+        if sample.status == _RATE_LIMITED.status and sample.window_s <= QUOTA_PERIOD_S and self.may_be_quota:
             return False
         if not sample.usual_per_s:
-            return sample.is_server_failure and sample.failures >= _MIN_CALLS
+            return sample.is_server_failure and sample.failures >= MIN_CALLS
         # Callers that wait for timeouts send fewer requests. A few bad requests do not show callers.
         are_callers_present = (
             sample.is_server_failure or 2 * sample.failures >= sample.usual_per_s * sample.window_s
         )
         return are_callers_present and sample.expected >= (
-            _MIN_CALLS_AFTER_CHANGE if sample.changes else _MIN_CALLS
+            _MIN_CALLS_AFTER_CHANGE if sample.changes else MIN_CALLS
         )
 
     def has_recovered(self) -> bool:
@@ -143,15 +133,15 @@ class _Outage:
         noise_s = 36 * sum(usual.failures_per_s.values()) / (usual.successes_per_s or math.inf) ** 2
         recent = self._recent(max(_MIN_QUIET_S, usual.longest_pause_s + 2 * INTERVAL_S, noise_s))
         return recent is not None and not any(
-            count > _START_RATIO * usual.successes_per_s * recent.duration_s or not kind.is_host_unknown
+            count > OUTAGE_RATIO * usual.successes_per_s * recent.duration_s or not kind.is_host_unknown
             for kind, count in usual.new_failures(recent, deviations=1).items()
         )
 
     def _recent(self, min_duration_s: float) -> Responses | None:
         """Return the last intervals that usually have enough calls, or None if the outage is too young."""
         rate = self.window.usual.successes_per_s
-        duration_s = max(min_duration_s, _MIN_RECENT_CALLS / rate if rate else 0.0)
-        count = min(math.ceil(duration_s / INTERVAL_S), _HISTORY_INTERVALS)
+        duration_s = max(min_duration_s, MIN_CALLS / rate if rate else 0.0)
+        count = min(math.ceil(duration_s / INTERVAL_S), HISTORY_INTERVALS)
         return add_responses(list(self.recent)[-count:]) if len(self.recent) >= count else None
 
 
@@ -160,12 +150,11 @@ class _ServiceResponses:
 
     def __init__(self, service: str) -> None:
         self._service = service
-        self._history = deque[Responses](maxlen=_HISTORY_INTERVALS)
+        self._history = deque[Responses](maxlen=HISTORY_INTERVALS)
         self._outage: _Outage | None = None
-        self._since_change: _Window | None = None
         self._last_success_s = -math.inf
         """The start of the last interval in which most calls succeeded."""
-        self._last_record = self._last_blamed_record = 0
+        self._last_record = 0
         self.idle_s = 0.0
 
     @property
@@ -176,10 +165,7 @@ class _ServiceResponses:
 
     @property
     def sample(self) -> ResponseSample | None:
-        if self._outage and self._outage.reported:
-            return self._outage.reported
-        window = self._since_change
-        return window.current_sample() if window and window.total.duration_s else None
+        return self._outage.reported if self._outage else None
 
     def resume(self, sample: ResponseSample) -> None:
         failures = Counter({FailureKind(sample.status, sample.is_host_unknown): sample.failures})
@@ -211,20 +197,17 @@ class _ServiceResponses:
                 self._end_outage(outage)
                 if outage.reported:
                     self._history.clear()
-        self._count_since_change(
-            interval, changes, is_spoiled=has_new_change or bool(outage and outage.reported)
-        )
 
     def _start_outage(
         self, interval: Responses, changes: Sequence[SeenChange], now_s: float
     ) -> _Outage | None:
         calls = interval.successes + interval.failures.total()
-        if not interval.failures or interval.successes > _START_RATIO * calls:
+        if not interval.failures or interval.successes > OUTAGE_RATIO * calls:
             return None
         usual = learn_usual(list(self._history))
         failures = usual.new_failures(interval, deviations=0)
         has_server_failures = any(
-            not kind.is_host_unknown and not 400 <= kind.status < 500 for kind in failures
+            not kind.is_host_unknown and not 300 <= kind.status < 500 for kind in failures
         )
         has_callers = usual.successes_per_s and not usual.have_callers_left
         if not (has_server_failures or (failures and has_callers)):
@@ -234,90 +217,91 @@ class _ServiceResponses:
             and interval.successes > _END_RATIO * usual.successes_per_s * interval.duration_s
         ):
             return None
-        blamed = [change for change in changes if now_s - change.seen_at_s <= _BLAME_S]
-        survived = [change for change in blamed if change.seen_at_s + _SETTLE_S <= self._last_success_s]
+        blamed = [each for each in changes if now_s - interval.duration_s - each.seen_at_s <= ONSET_S]
+        # A change that calls have survived is no suspect beside a later one.
+        blamed = [each for each in blamed if each.seen_at_s + SETTLE_S > self._last_success_s] or blamed[-1:]
         sample = ResponseSample(
             service=self._service,
             window_s=0.0,
             is_failing=True,
             changes=tuple(change.record for change in blamed),
-            survived_change=survived[-1].record if survived else 0,
-            is_intended=any(change.is_intended for change in blamed[len(survived) :] or blamed[-1:]),
+            is_intended=any(change.is_intended for change in blamed),
         )
-        began_with_change = bool(blamed) and now_s - interval.duration_s - blamed[-1].seen_at_s <= _SETTLE_S
-        earlier = list(self._history)[: -math.ceil(_SETTLE_S / INTERVAL_S)]
+        began_with_change = bool(blamed) and now_s - interval.duration_s - blamed[-1].seen_at_s <= SETTLE_S
+        earlier = list(self._history)[: -math.ceil(SETTLE_S / INTERVAL_S)]
         had_quota = any(_RATE_LIMITED in each.failures for each in earlier)
         return _Outage(_Window(sample, usual), may_be_quota=had_quota or not began_with_change)
 
     def _end_outage(self, outage: _Outage) -> None:
         self._outage = None
-        if outage.reported:
-            self._last_blamed_record = max(outage.reported.changes, default=0)
-        else:
+        if not outage.reported:
             self._history.extend(outage.recent)
-
-    def _count_since_change(
-        self, interval: Responses, changes: Sequence[SeenChange], *, is_spoiled: bool
-    ) -> None:
-        """Start again after an interval that a change or an outage divides. A blamed change cannot pass."""
-        records = tuple(change.record for change in changes if change.record > self._last_blamed_record)
-        if not records:
-            self._since_change = None
-            if not changes:
-                self._last_blamed_record = 0
-        elif is_spoiled or self._since_change is None:
-            sample = ResponseSample(service=self._service, window_s=0.0, changes=records)
-            self._since_change = _Window(sample, learn_usual(list(self._history)))
-        else:
-            self._since_change.total.add(interval)
 
 
 class ResponseWindows:
     """Turns the gateways' reports and the audit records into the current samples."""
 
     def __init__(self) -> None:
-        self.samples: Sequence[ResponseSample] = ()
+        self.counts_in_detail = True
+        """Whether every Envoy counts cut, redirected and slow calls."""
+        self._outages: Sequence[ResponseSample] = ()
+        self._watches = ChangeWatches()
         self._services: dict[str, _ServiceResponses] = {}
-        self._changes = deque[SeenChange](maxlen=_MAX_CHANGES)
-        self._stored: Sequence[ResponseSample] = ()
+        self._changes = deque[SeenChange](maxlen=MAX_SAMPLES)
+        self._stored = SignalReport()
         self._stored_until_s = math.inf
         self._is_counting = False
+
+    @property
+    def report(self) -> SignalReport:
+        watched = tuple(self._watches.watched) if self.counts_in_detail else ()
+        return SignalReport(
+            responses=tuple(self._outages), changes=tuple(self._watches.samples), watched=watched
+        )
 
     def note_change(self, change: SeenChange) -> None:
         while self._changes and self._changes[-1].record >= change.record:
             self._changes.pop()  # a restored store uses its record numbers again
         self._changes.append(change)
+        self._watches.note_change(change)
 
-    def note_stored(self, samples: Iterable[ResponseSample], now_s: float) -> None:
-        """Remember the outages in etcd, so that they survive a restart of the agent or of its gateways."""
-        if outages := [sample for sample in samples if sample.is_failing]:
-            self._stored, self._stored_until_s = outages, math.inf
+    def note_stored(self, report: SignalReport, now_s: float) -> None:
+        """Remember the failures in etcd, so that they survive a restart of the agent or of its gateways."""
+        failing = SignalReport(
+            responses=tuple(sample for sample in report.responses if sample.is_failing),
+            changes=tuple(sample for sample in report.changes if sample.is_failing),
+        )
+        if failing.responses or failing.changes:
+            self._stored, self._stored_until_s = failing, math.inf
         else:
             self._stored_until_s = min(self._stored_until_s, now_s + _RESUME_S)
 
     def clear(self) -> None:
-        self.samples, self._services, self._is_counting = (), {}, False
+        self._outages, self._services, self._is_counting = (), {}, False
+        self._watches = ChangeWatches()
 
     def add(self, loads: Collection[GatewayLoad], interval_s: float, now_s: float) -> None:
         """Append one interval, with one report from each Envoy."""
         if not self._is_counting and now_s < self._stored_until_s:
-            for stored in self._stored:
+            self._watches.resume(self._stored.changes)
+            for stored in self._stored.responses:
                 self._state(stored.service).resume(stored)
         self._is_counting = True
-        changes = [change for change in self._changes if now_s - change.seen_at_s <= _WATCH_S]
+        self._watches.add(loads, interval_s, now_s)
+        changes = [change for change in self._changes if now_s - change.seen_at_s <= WATCH_WINDOW_S]
         successes, failures, at_unknown_hosts = self._count(loads)
         samples = []
         for service in sorted({*successes, *failures, *self._services}):
             state = self._state(service)
             interval = Responses(interval_s, successes[service], failures[service] + at_unknown_hosts)
             affecting = [change for change in changes if change.affects(service)]
-            state.add(interval, affecting[-_MAX_CHANGES_PER_SAMPLE:], now_s)
+            state.add(interval, affecting, now_s)
             if state.idle_s > _FORGET_S:
                 del self._services[service]
             elif sample := state.sample:
                 samples.append(sample)
-        samples.sort(key=lambda sample: (not sample.is_failing, -sample.usual_per_s))
-        self.samples = samples[:_MAX_SAMPLES]
+        samples.sort(key=lambda sample: -sample.usual_per_s)
+        self._outages = samples[:MAX_SAMPLES]
 
     def _state(self, service: str) -> _ServiceResponses:
         if service not in self._services:
@@ -340,7 +324,7 @@ class ResponseWindows:
             failed.update(load.failed_responses)
         for series, count in failed.items():
             successes[series.destination_service] -= count if series.is_offered else 0
-        for (host, destination, status, _), count in failed.items():
+        for (host, destination, status, *_), count in failed.items():
             # Only the destination has successes. Its few failures are no outage of a host that routes there.
             services = {destination} - {""}
             if self._has_successes(host) and successes[destination] < count:
@@ -358,25 +342,33 @@ class ResponseWriter:
     def __init__(self, cluster: str, publisher: EtcdKeyPublisher) -> None:
         self._key = keys.signals(cluster, RESPONSES_SHARD)
         self._publisher = publisher
-        self._stored: dict[str, ResponseSample] = {}
+        self._stored = SignalReport()
 
-    def update(self, samples: Sequence[ResponseSample]) -> None:
-        current = {sample.service: sample for sample in samples}
-        is_same = current.keys() == self._stored.keys()
-        if is_same and not any(_is_due(self._stored[name], sample) for name, sample in current.items()):
+    def update(self, report: SignalReport) -> None:
+        old, new = _by_identity(self._stored), _by_identity(report)
+        is_same = old.keys() == new.keys() and self._stored.watched == report.watched
+        if is_same and not any(_is_due(old[key], sample) for key, sample in new.items()):
             return
-        self._stored = current
-        if current:
-            self._publisher.want(self._key, encode(SignalReport(responses=tuple(samples))))
-        else:
+        self._stored = report
+        if report == SignalReport():
             self._publisher.drop(self._key)
+        else:
+            self._publisher.want(self._key, encode(report))
 
 
-def _is_due(stored: ResponseSample, current: ResponseSample) -> bool:
-    if (stored.is_failing, stored.changes) != (current.is_failing, current.changes):
+def _by_identity(report: SignalReport) -> dict[object, ResponseSample | ChangeSample]:
+    samples: dict[object, ResponseSample | ChangeSample] = {}
+    samples.update(((each.service, each.changes), each) for each in report.responses)
+    for each in report.changes:
+        ongoing = frozenset((one.outcome, one.status) for one in each.failures if one.is_ongoing)
+        samples[each.service, each.record, each.is_tcp, ongoing] = each
+    return samples
+
+
+def _is_due(stored: ResponseSample | ChangeSample, current: ResponseSample | ChangeSample) -> bool:
+    """While a verdict is open, the managers get each report with failures, and the one that ends the watch."""
+    if stored.window_s <= current.window_s <= STALE_AFTER_S and current.is_failing:
+        return current != stored
+    if stored.window_s < WATCH_WINDOW_S - SETTLE_S <= current.window_s:
         return True
-    if current.window_s < stored.window_s:
-        return True
-    if current.is_failing and stored.expected < _SETTLED_FAILURES and current.expected >= stored.expected + 1:
-        return True
-    return stored.window_s < _SETTLED_WINDOW_S and current.window_s >= _REWRITE_GROWTH * stored.window_s
+    return not stored.window_s <= current.window_s < _REWRITE_GROWTH * stored.window_s

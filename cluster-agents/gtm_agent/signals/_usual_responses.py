@@ -8,10 +8,11 @@ from dataclasses import dataclass, field
 from itertools import groupby
 from typing import NamedTuple
 
+from gtm.model.change_samples import NOISE_DEVIATIONS
+
 _RECENT_INTERVALS = 6
 _DEPARTURE_CALLS = 8
 """If this many calls in a row are missing, the callers have left."""
-_NOISE_DEVIATIONS = 4
 
 
 class FailureKind(NamedTuple):
@@ -44,7 +45,7 @@ def add_responses(intervals: Collection[Responses]) -> Responses:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class UsualResponses:
-    """A service's rates before a change or a failure."""
+    """A service's rates before a failure."""
 
     successes_per_s: float = 0.0
     failures_per_s: Mapping[FailureKind, float] = field(default_factory=dict)
@@ -54,7 +55,7 @@ class UsualResponses:
     have_callers_left: bool = False
 
     def new_failures(
-        self, responses: Responses, deviations: float = _NOISE_DEVIATIONS
+        self, responses: Responses, deviations: float = NOISE_DEVIATIONS
     ) -> Counter[FailureKind]:
         """Return the failures that the usual ones, such as a scanner's, cannot explain by chance."""
         new = Counter[FailureKind]()

@@ -10,7 +10,8 @@ from gtm.model.recent_changes import decode_change_record
 from gtm.model.signals import RESPONSES_SHARD, SignalReport
 from gtm.store import keys
 from gtm.store.protocol import Listing, Store
-from gtm_agent.signals._responses import ResponseWindows, SeenChange
+from gtm_agent.signals._change_watches import SeenChange
+from gtm_agent.signals._responses import ResponseWindows
 
 
 async def follow_response_inputs(store: Store, cluster: str, windows: ResponseWindows) -> None:
@@ -28,7 +29,8 @@ async def _follow_changes(store: Store, windows: ResponseWindows) -> None:
             if record and record.documents:
                 affected = record.affects or AffectedServices(fleet=True)
                 now_s = asyncio.get_running_loop().time()
-                windows.note_change(SeenChange(record.sequence, now_s, affected.includes, record.intended))
+                seen = SeenChange(record.sequence, now_s, affected.includes, record.intended, record.undoes)
+                windows.note_change(seen)
 
 
 async def _follow_stored_responses(store: Store, cluster: str, windows: ResponseWindows) -> None:
@@ -40,4 +42,4 @@ async def _follow_stored_responses(store: Store, cluster: str, windows: Response
                 report = msgspec.json.decode(next(iter(values), None) or b"{}", type=SignalReport)
             except (msgspec.DecodeError, UnicodeDecodeError):
                 report = SignalReport()
-            windows.note_stored(report.responses, asyncio.get_running_loop().time())
+            windows.note_stored(report, asyncio.get_running_loop().time())

@@ -69,7 +69,7 @@ class SignalTracker:
         async with AsyncExitStack() as stack:
             stack.callback(lambda: writer.update({}, loop.time()))  # old signals must not look current
             stack.callback(lambda: call_writer.update({}, loop.time()))
-            stack.callback(response_writer.update, ())
+            stack.callback(response_writer.update, SignalReport())
             stack.push_async_callback(self._prometheus_signals.aclose)
             group = await stack.enter_async_context(asyncio.TaskGroup())
             while True:
@@ -88,7 +88,7 @@ class SignalTracker:
                 }
                 writer.update(from_gateways | self._prometheus_signals.signals, loop.time())
                 call_writer.update(self._gateway_signals.calls.samples, loop.time())
-                response_writer.update(self.responses.samples)
+                response_writer.update(self.responses.report)
                 await wait_for_event(self._changed, INTERVAL_S)
 
     def empty_signals(self) -> dict[str, str]:

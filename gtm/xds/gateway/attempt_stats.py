@@ -22,7 +22,7 @@ from envoy.config.accesslog.v3.accesslog_pb2 import (
 )
 from envoy.config.core.v3.extension_pb2 import TypedExtensionConfig
 from envoy.config.listener.v3 import listener_pb2
-from envoy.data.accesslog.v3.accesslog_pb2 import AccessLogType, TcpPeriodic, UpstreamEnd, UpstreamPeriodic
+from envoy.data.accesslog.v3.accesslog_pb2 import AccessLogType, TcpConnectionEnd, TcpPeriodic, UpstreamEnd, UpstreamPeriodic
 from envoy.extensions.access_loggers.stats.v3 import stats_pb2
 from envoy.extensions.filters.http.router.v3 import router_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
@@ -68,6 +68,13 @@ _GRPC_NOT_OK = " || ".join(
 )
 _HEADERS_MS = "%COMMON_DURATION(DS_RX_BEG:US_RX_BEG:ms)%"
 """The time to the response headers, so that downloads and streams do not count as slow."""
+_RESPONSE_MS = "%COMMON_DURATION(DS_RX_BEG:DS_TX_BEG:ms)%"
+_IS_CUT = (
+    "response.code != 101 && response.code_details != 'via_upstream'"
+    " && !response.code_details.startsWith('downstream')"
+)
+"""A response that ends normally can have the flags of an attempt that was retried."""
+_IS_OWN_REPLY = "response.code_details == 'direct_response'"
 _IS_LOCAL = (
     f"xds.upstream_host_metadata.filter_metadata['{SOCKET_MATCH}']['{PEER_LABEL}'] == '{names.LOCAL_ZONE}'"
 )
@@ -151,27 +158,49 @@ def _call_logger(
 
 
 @lru_cache(maxsize=1 << 8)
-def with_response_stats(resource: Resource, *, by_listener: bool) -> Resource:
-    """Count the failed and abandoned calls of the egress and public listeners by virtual host."""
+def with_response_stats(resource: Resource, *, in_detail: bool) -> Resource:
+    """Count the failed and abandoned calls of the egress and public listeners by virtual host.
+
+    `in_detail` adds the listener's name, cut responses, the gateway's own redirects and slow calls.
+    """
     is_no_probe = AccessLogFilter()
     is_no_probe.not_health_check_filter.SetInParent()
-    failed = _any(
+    failed = [
         _status_filter(ComparisonFilter.GE, 400),
         _status_filter(ComparisonFilter.EQ, 0),
         _grpc_failure_filter(_GRPC_NOT_OK),
-    )
+    ]
+    if in_detail:
+        is_cut = _all(_flags(*response_stats.CUT_FLAGS), cel_filter(_IS_CUT))
+        failed += [is_cut, _all(_status_filter(ComparisonFilter.GE, 300), cel_filter(_IS_OWN_REPLY))]
     message = listener_pb2.Listener.FromString(resource.body)
     changed = False
     for network_filter in (entry for chain in message.filter_chains for entry in chain.filters):
         manager = hcm_pb2.HttpConnectionManager()
         is_http = network_filter.typed_config.Unpack(manager)
         if is_http and manager.stat_prefix in (ListenerName.EGRESS, ListenerName.PUBLIC):
-            listener_tag = {denial_stats.LISTENER_TAG: manager.stat_prefix} if by_listener else {}
+            listener_tag = {denial_stats.LISTENER_TAG: manager.stat_prefix} if in_detail else {}
             tags = response_stats.FORMAT_BY_TAG | listener_tag
-            manager.access_log.append(_call_logger(response_stats.STAT, tags, _all(failed, is_no_probe)))
+            manager.access_log.extend([_slow_call_logger()] if in_detail else [])
+            is_counted = _all(_any(*failed), is_no_probe)
+            manager.access_log.append(_call_logger(response_stats.STAT, tags, is_counted))
             network_filter.typed_config.CopyFrom(pack(manager))
             changed = True
     return make_resource(LISTENER, resource.name, message) if changed else resource
+
+
+def _slow_call_logger() -> AccessLog:
+    """Only the caller's gateway sees a delay that its own route adds."""
+    tags = {
+        response_stats.SLOW_HOST_TAG: response_stats.FORMAT_BY_TAG[response_stats.HOST_TAG],
+        CLUSTER_TAG: response_stats.FORMAT_BY_TAG[CLUSTER_TAG],
+    }
+    config, stat = _tagged_stat(response_stats.SLOW_STAT, tags)
+    config.histograms.add(stat=stat, unit=stats_pb2.Config.Histogram.Milliseconds, value_format=_RESPONSE_MS)
+    is_slow = _all(
+        _duration_filter(ComparisonFilter.GE, response_stats.SLOW_MS), _status_filter(ComparisonFilter.GE, 1)
+    )
+    return AccessLog(name=_LOGGER, filter=is_slow, typed_config=pack(config))
 
 
 @lru_cache(maxsize=1 << 12)
@@ -192,7 +221,7 @@ def with_denial_stats(resource: Resource) -> Resource:
 
 @lru_cache(maxsize=1 << 13)
 def with_connection_denials(resource: Resource) -> Resource:
-    """Count the connections that a service's TCP proxy ends itself. A change by ECDS ends no session."""
+    """Count a service's connections, and those that its proxy ends itself. ECDS ends no session."""
     config, proxy = TypedExtensionConfig.FromString(resource.body), tcp_proxy_pb2.TcpProxy()
     if not config.typed_config.Unpack(proxy) or names.virtual_host_service(proxy.stat_prefix) is None:
         return resource
@@ -201,6 +230,10 @@ def with_connection_denials(resource: Resource) -> Resource:
     proxy.access_log.append(
         _call_logger(denial_stats.CONNECTIONS_STAT, tags, _flags(*denial_stats.CONNECTION_FLAGS))
     )
+    tags[response_stats.SERVICE_TAG] = tags.pop(denial_stats.DIALLED_TAG)
+    tags[response_stats.ENDED_BY_TAG] = "%CONNECTION_TERMINATION_DETAILS%"
+    ended = _log_type_filter(TcpConnectionEnd)
+    proxy.access_log.append(_call_logger(response_stats.CONNECTIONS_STAT, tags, ended))
     config.typed_config.CopyFrom(pack(proxy))
     return make_resource(EXTENSION_CONFIG, resource.name, config)
 

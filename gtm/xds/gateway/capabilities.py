@@ -40,7 +40,7 @@ def exempt_internal_listeners(snapshot: XdsSnapshot, envoy_extensions: AbstractS
 
 def count_attempts(snapshot: XdsSnapshot, envoy_extensions: AbstractSet[str]) -> XdsSnapshot:
     if can_count_attempts(envoy_extensions):
-        with_failures = partial(with_response_stats, by_listener=FAILURES_BY_LISTENER in envoy_extensions)
+        with_failures = partial(with_response_stats, in_detail=FAILURES_BY_LISTENER in envoy_extensions)
         for add_stats in (with_attempt_stats, with_denial_stats, with_failures, with_backend_stats):
             snapshot = _map_listeners(snapshot, add_stats)
     return snapshot

@@ -110,7 +110,8 @@ BACKEND_TRAFFIC = "gtm.backend_traffic"
 RESPONSE_COUNTS = "gtm.response_counts"
 """Listed by a bootstrap whose Envoy counts failed responses by virtual host from its start."""
 FAILURES_BY_LISTENER = "gtm.failures_by_listener"
-"""Marks a bootstrap whose Envoy tags its failed calls with the listener. A new tag drains connections."""
+"""Marks a bootstrap whose Envoy tags failed calls with the listener, and counts cut, redirected and slow
+calls. A new tag or logger drains connections."""
 LOAD_REPORT_MARKERS = frozenset({SIGNALS, BACKEND_TRAFFIC, RESPONSE_COUNTS})
 """A bootstrap with load reports lists all of these, unless it is older than the minimum version."""
 BACKEND_STAT, EVENT_TAG = "gtm_backends.events", "gtm_event"

@@ -42,7 +42,12 @@ from gtm.xds.resources.listener.tcp_handshakes import CONNECT_FAILED
 from gtm.xds.resources.names import ERRORS_STAT, LATENCY_STAT, SERIES_TAG, ListenerName
 from gtm.xds.resources.telemetry.call_stats import CallSeries, read_calls
 from gtm.xds.resources.telemetry.denial_stats import read_denials, read_denied_ports
-from gtm.xds.resources.telemetry.response_stats import FailureSeries, read_failures
+from gtm.xds.resources.telemetry.response_stats import (
+    FailureSeries,
+    read_connections,
+    read_failures,
+    read_slow_calls,
+)
 from gtm.xds.server._statuses import failure_status
 from gtm.xds.server.waiting_attempts import SAMPLE_MS, WaitingAttempts
 
@@ -149,6 +154,10 @@ class GatewayLoad:
     """The Envoy clusters in which a connection reached no endpoint after its TLS handshake."""
     calls: Mapping[CallSeries, Mapping[str, int]] = field(default_factory=dict)
     failed_responses: Mapping[FailureSeries, int] = field(default_factory=dict)
+    slow_calls: Mapping[tuple[ServiceName, int], int] = field(default_factory=dict)
+    """The calls whose response headers took longer than some milliseconds."""
+    connections: Mapping[tuple[ServiceName, str], int] = field(default_factory=dict)
+    """The TCP connections that ended, by `Outcome`, or by '' if they reached an upstream."""
     workers: int = 0
     """Envoy's worker threads, or 0 if its bootstrap does not report them."""
     ejecting_egress_clusters: frozenset[str] = frozenset()
@@ -260,6 +269,12 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
         failing_tcp_clusters=_read_failing_tcp_clusters(export_request),
         calls=read_calls(counters),
         failed_responses=read_failures(failures),
+        slow_calls=read_slow_calls(
+            (_tags(point), point.bucket_counts)
+            for _, point in _data_points(export_request, [_LATENCY])
+            if point.count and list(point.explicit_bounds) == _BOUNDS
+        ),
+        connections=read_connections(counters),
         workers=max((point.as_int for _, point in _data_points(export_request, [_WORKERS])), default=0),
         ejecting_egress_clusters=_read_ejecting_egress_clusters(export_request),
         denied_ports=read_denied_ports(counters),

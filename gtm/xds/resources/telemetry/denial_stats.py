@@ -65,7 +65,7 @@ def read_denials(
 
 
 def _own_reply(tags: Mapping[str, str], flags: set[str], status: int | None) -> Denial | None:
-    if tags.get(ATTEMPTS_TAG, "") not in ("0", *NO_VALUE):
+    if tags.get(ATTEMPTS_TAG, "") not in ("0", *NO_VALUE) or tags.get(names.STATUS_TAG, "")[:1] == "3":
         return None
     if flags:
         return Denial.NO_ROUTE if "NR" in flags else Denial.ABORTED if "FI" in flags else None

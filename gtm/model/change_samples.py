@@ -1,0 +1,106 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The calls that one cluster's gateways have counted since a change, beside the baseline from before it.
+
+An agent freezes the baseline when it sees the change, and measures on its own clock. Changes are audit record
+numbers, so they order events on different machines. gtm.incidents.change_verdict adds up the clusters.
+"""
+
+import math
+from enum import StrEnum
+
+import msgspec
+
+from gtm.model.ids import AuditSequenceNumber, RequestCount, ServiceName
+
+MIN_CALLS = 10
+"""Fewer calls prove neither a failure nor a success."""
+ONSET_S = 30.0
+"""Failures that a backend can cause count against a change only if they begin within this time."""
+SETTLE_S = 9.0
+"""Two reports of the gateways. By then, a change has reached them."""
+OUTAGE_RATIO = 0.1
+"""In an outage, at most this fraction of the usual successes is left."""
+NOISE_DEVIATIONS = 4
+"""A count that is this many standard deviations from the usual one is no accident."""
+SHARED_HOSTS = ""
+"""Replaces the service for calls that match no route of a host that only routes define."""
+
+
+class Outcome(StrEnum):
+    """What happened to a call, other than a prompt success."""
+
+    DENIED = "denied"
+    LIMITED = "limited"
+    REDIRECTED = "redirected"
+    REJECTED = "rejected"
+    """Any other error with which the gateway responds by its configuration, such as a 404 without a route."""
+    UNDELIVERED = "undelivered"
+    """The gateway has no healthy upstream, its connection fails, or a circuit breaker is full."""
+    TIMEOUT = "timeout"
+    CUT = "cut"
+    """The response ends early, after its headers."""
+    BACKEND = "backend"
+    ABANDONED = "abandoned"
+    """The caller leaves before any response."""
+    SLOW = "slow"
+
+
+class OutcomeCount(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """The calls with one outcome and status. A report is unusual if it has clearly more than the baseline."""
+
+    outcome: str
+    """An `Outcome`. A newer agent may know more."""
+    status: int = 0
+    """The HTTP status, or 0 without one. For slow calls, the milliseconds that they exceed."""
+    usual_per_s: float = 0.0
+    """The baseline's mean. For slow calls, it counts those that exceed half of the time."""
+    peak_per_s: float = 0.0
+    """The highest rate of a report in the baseline."""
+    count: RequestCount = 0
+    expected: float = 0.0
+    """The part of `count` that the baseline predicts."""
+    new: float = 0.0
+    """The calls beyond the baseline in the unusual reports."""
+    reports: int = 0
+    """The number of unusual reports."""
+    began_s: float = 0.0
+    """The time from the change to the start of the first unusual report."""
+    began_after: AuditSequenceNumber = 0
+    """The service's newest change at the end of that report."""
+    quiet_s: float = 0.0
+    """The time since the last unusual report."""
+    is_ongoing: bool = False
+
+
+class ChangeSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """One service's requests, or its TCP connections, in the `window_s` since the change `record`.
+
+    It exists during the watch, and then for as long as new failures last.
+    """
+
+    record: AuditSequenceNumber
+    service: ServiceName
+    is_tcp: bool = False
+    is_intended: bool = False
+    baseline_s: float = 0.0
+    usual_per_s: float = 0.0
+    """The baseline's successes per second."""
+    window_s: float = 0.0
+    successes: RequestCount = 0
+    outcomes: tuple[OutcomeCount, ...] = ()
+
+    @property
+    def failures(self) -> list[OutcomeCount]:
+        return [each for each in self.outcomes if each.outcome != Outcome.SLOW]
+
+    @property
+    def calls(self) -> int:
+        return self.successes + sum(each.count for each in self.failures)
+
+    @property
+    def is_failing(self) -> bool:
+        return any(each.is_ongoing for each in self.failures)
+
+    def variance(self, expected: float) -> float:
+        """Both a count and the baseline that predicts it are random."""
+        return expected * (1 + self.window_s / (self.baseline_s or math.inf))
