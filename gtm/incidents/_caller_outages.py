@@ -17,10 +17,11 @@ from gtm.incidents._recent_changes import (
     describe_changes,
     with_recent_changes,
 )
-from gtm.incidents.change_verdict import ServiceResponses, has_outlived, service_responses
+from gtm.incidents.change_verdict import Harm, is_outage
 from gtm.incidents.facts import LocalProcessHealth
-from gtm.incidents.shutdowns import is_intended
+from gtm.incidents.shutdowns import blame_by_service, is_shut_down
 from gtm.incidents.wording import abbreviate_names
+from gtm.model.change_samples import ONSET_S, Outcome
 from gtm.model.document.gray_failure import DEFAULT_GRAY_FAILURE
 from gtm.model.ids import ClusterName, ServiceKey, ServiceName
 from gtm.model.incident import Incident, IncidentSeverity
@@ -28,6 +29,7 @@ from gtm.model.plan import RoutingPlan, Source, SourceKind
 from gtm.model.recent_changes import RecentChange, UndoState
 from gtm.model.signals import CallSample, FailureCause, ResponseSample
 from gtm.model.world import World
+from gtm.routing.calls import failing_callers
 
 _ERRORS, _MISSING = "service-errors", "service-missing"
 _SERVICE_CAUSES = frozenset(
@@ -46,12 +48,24 @@ class _Outage:
     service: ServiceName
     samples: Mapping[ClusterName, ResponseSample]
     changes: Sequence[RecentChange]
+    harms: Sequence[Harm]
+    """The failures that count against them."""
     is_missing: bool
     is_intended: bool
 
     @property
     def is_server_failure(self) -> bool:
+        if not self.samples:
+            return all(harm.outcomes <= {Outcome.UNDELIVERED, Outcome.TIMEOUT} for harm in self.harms)
         return all(sample.is_server_failure for sample in self.samples.values())
+
+    @property
+    def callers(self) -> set[ClusterName]:
+        return {*self.samples, *(cluster for harm in self.harms for cluster in harm.clusters)}
+
+    @property
+    def is_critical(self) -> bool:
+        return self.is_missing or any(harm.is_critical for harm in self.harms)
 
 
 def with_caller_outages(
@@ -121,7 +135,7 @@ def _follows(incident: Incident, outage: _Outage, world: World, facts: LocalProc
 
 
 def _drop_if_covered(incidents: dict[str, Incident], incident_id: str, outage: _Outage) -> None:
-    if incident_id in incidents and set(incidents[incident_id].clusters) <= outage.samples.keys():
+    if incident_id in incidents and set(incidents[incident_id].clusters) <= outage.callers:
         del incidents[incident_id]
 
 
@@ -140,33 +154,33 @@ def _previous_incident(facts: LocalProcessHealth, services: Iterable[ServiceName
 
 
 def _outages(world: World, plan: RoutingPlan, facts: LocalProcessHealth) -> list[_Outage]:
-    responses = service_responses(world)
+    failing_by_service, blames_by_service = (
+        failing_callers(world, at_any_host=True),
+        blame_by_service(world, plan, facts.recent_changes),
+    )
     without_upstream = _calls_without_upstream(world, plan, facts)
-    changes = {change.record: change for change in facts.recent_changes}
     outages = []
-    for name in sorted({*responses, *without_upstream}):
-        of_service = responses.get(name, ServiceResponses({}))
-        failing, active = of_service.failing, world.active.get(ServiceKey.parse(name))
-        if not (failing or name in without_upstream) or (active and active.switchover):
+    for name in sorted({*failing_by_service, *blames_by_service, *without_upstream}):
+        failing, blames = failing_by_service.get(name, {}), blames_by_service.get(name, [])
+        blamed = [each for each in blames if not each.is_excused]
+        active = world.active.get(ServiceKey.parse(name))
+        if not (failing or blamed or name in without_upstream) or (active and active.switchover):
             continue
-        is_ongoing = _previous_incident(facts, [name]) is not None
-        after_change = [sample for sample in failing.values() if sample.changes and sample.usual_per_s]
-        is_broken = bool(after_change) and (is_ongoing or of_service.is_outage(after_change))
         has_vanished = (
             _has_no_cluster(plan, name)
             and any(sample.usual_per_s for sample in failing.values())
-            and (is_ongoing or of_service.is_outage(failing.values()))
+            and (_previous_incident(facts, [name]) is not None or is_outage(world, name, failing))
         )
-        candidates = _candidates(after_change, changes) if is_broken else []
+        # The calls of a shutdown fail for some seconds before they prove it.
+        is_shutting_down = any(each.is_intended and each.window_s < ONSET_S for each in failing.values())
         outages.append(
             _Outage(
                 service=name,
-                samples=failing or without_upstream[name],
-                changes=[
-                    each for each in candidates if not has_outlived(plan, each.record, name, after_change)
-                ],
+                samples=failing or without_upstream.get(name, {}),
+                changes=list({each.change.record: each.change for each in blamed}.values()),
+                harms=[each.harm for each in blamed],
                 is_missing=has_vanished or name in without_upstream,
-                is_intended=any(is_intended(sample, changes, world) for sample in failing.values()),
+                is_intended=is_shut_down(blames) or (is_shutting_down and not blamed),
             )
         )
     return outages
@@ -207,27 +221,6 @@ def _as_responses(sample: CallSample) -> ResponseSample:
     )
 
 
-def _candidates(samples: Sequence[ResponseSample], known: Mapping[int, RecentChange]) -> list[RecentChange]:
-    """Return the changes that preceded the failures in all clusters, newest first.
-
-    A change that calls survived is a suspect only if there is no other.
-    """
-    by_cluster = [set(sample.changes) for sample in samples]
-    records = set.intersection(*by_cluster) or set.union(*by_cluster)
-    survived = max(sample.survived_change for sample in samples)
-    changes = [known.get(record, RecentChange(record=record)) for record in sorted(records, reverse=True)]
-
-    def is_candidate(change: RecentChange) -> bool:
-        if change.undoes:  # a rollback is a suspect only if it failed at once, and repaired no outage
-            undone = known.get(change.undoes)
-            was_repair = change.undoes in records or bool(undone and undone.broken_services)
-            return change.record > survived and not was_repair
-        return change.undone_by not in records or change.undone_by > survived
-
-    candidates = [change for change in changes if is_candidate(change)]
-    return [change for change in candidates if change.record > survived] or candidates
-
-
 def _explains(
     incident: Incident, outage: _Outage, world: World, plan: RoutingPlan, facts: LocalProcessHealth
 ) -> bool:
@@ -249,7 +242,7 @@ def _explains(
     service = plan.services.get(outage.service)
     if service is None:
         return False
-    for caller in outage.samples:
+    for caller in outage.callers:
         route = service.route(Source(SourceKind.CLUSTER, caller))
         destinations = set(route.weights if route and route.targets else service.clusters)
         is_on_path = incident.kind in _CLUSTER_CAUSES or (
@@ -281,6 +274,14 @@ def _joined(cause: Incident, outage: _Outage) -> Incident:
 
 def _describe_failures(outages: Sequence[_Outage]) -> str:
     samples = [sample for outage in outages for sample in outage.samples.values()]
+    harms = [
+        max(outage.harms, key=lambda harm: (harm.share, not harm.outcomes))
+        for outage in outages
+        if outage.harms
+    ]
+    if harms and (not samples or all(harm.outcomes for harm in harms)):
+        worst_harm = max(harms, key=lambda harm: harm.share)
+        return f"Since the change, {worst_harm.text}. They come from {abbreviate_names(worst_harm.clusters)}."
     failed_per_s = sum(sample.failures / sample.window_s for sample in samples)
     worst = max(samples, key=lambda sample: sample.failures / sample.window_s)
     names = abbreviate_names([outage.service for outage in outages])
@@ -289,7 +290,7 @@ def _describe_failures(outages: Sequence[_Outage]) -> str:
 
 
 def _callers(outages: Sequence[_Outage]) -> list[ClusterName]:
-    return sorted({cluster for outage in outages for cluster in outage.samples})
+    return sorted({cluster for outage in outages for cluster in outage.callers})
 
 
 def _incident(outages: Sequence[_Outage], detail: Incident | None) -> Incident:
@@ -307,10 +308,13 @@ def _incident(outages: Sequence[_Outage], detail: Incident | None) -> Incident:
         kind, summary = _MISSING, f"{services[0]} still has callers, but no cluster exports it"
         reaction = "There is no cluster to move the traffic to."
         next_step = "Export the service from a cluster again, or stop its callers."
+    is_critical = any(outage.is_critical for outage in outages) or (
+        detail is not None and detail.severity is IncidentSeverity.CRITICAL
+    )
     return Incident(
         id=f"{kind}/{services[0]}",
         kind=kind,
-        severity=IncidentSeverity.CRITICAL,
+        severity=IncidentSeverity.CRITICAL if is_critical else IncidentSeverity.WARNING,
         summary=summary,
         services=tuple(services),
         clusters=tuple(_callers(outages)),

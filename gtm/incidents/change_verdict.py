@@ -18,7 +18,7 @@ from dataclasses import dataclass
 from enum import StrEnum
 from typing import NamedTuple
 
-from gtm.incidents.removed_names import names_removed_by
+from gtm.incidents.removed_names import missed_names, names_removed_by
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.change_samples import (
     MIN_CALLS,
@@ -96,6 +96,10 @@ class Harm:
     @property
     def is_critical(self) -> bool:
         return self.share >= _CRITICAL_SHARE
+
+    def is_like(self, other: "Harm") -> bool:
+        shares_outcome = self.outcomes == other.outcomes or not self.outcomes.isdisjoint(other.outcomes)
+        return self.service == other.service and shares_outcome
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -177,8 +181,12 @@ def judge(
     tested = sorted({calls.service for calls in measured if _is_tested(calls)})
     doubts = [
         *(doubt for calls in measured for doubt in _doubts_about_calls(change, calls)),
-        *(each for each in _other_doubts(world, plan, change, tested) if is_wanted(each.service)),
-        *_unmeasured(world, plan, change, tested),
+        *(
+            each
+            for each in _other_doubts(world, plan, change, tested)
+            if not each.service or is_wanted(each.service)
+        ),
+        *_unmeasured(world, plan, change, tested if services is None else change.scope.losing),
     ]
     if not tested:
         doubts.append(_Doubt(UnknownCause.LITTLE_TRAFFIC, "too few calls succeed through the gateways"))
@@ -204,8 +212,8 @@ def broken_changes(
     known = {change.record: change for change in changes}
     for record in sorted(is_intended, reverse=True):
         change = known.get(record) or RecentChange(record=record, intended=is_intended[record])
-        if (judgement := judge(world, plan, change)).verdict is Verdict.BROKEN:
-            yield change, judgement
+        if _harms(world, plan, change):
+            yield change, judge(world, plan, change, changes)
 
 
 def is_outage(world: World, service: ServiceName, failing: Mapping[ClusterName, ResponseSample]) -> bool:
@@ -300,18 +308,22 @@ def _outages(world: World, plan: RoutingPlan, change: RecentChange) -> Iterator[
 def _lost_names(world: World, plan: RoutingPlan, change: RecentChange) -> Iterator[Harm]:
     """Apply the second rule to names. Only its GlobalService can take a service's healthy addresses away."""
     owners = dict(change.previous_hosts)
-    for host in names_removed_by(world, change):
+    for host in sorted(missed_names(world).intersection(change.scope.lost_names)):
         yield Harm(service=owners.get(host, ""), text=f"clients still ask for the removed name {host}")
     for name in change.scope.reconfigured:
         service, ledger = plan.services.get(name), world.service_ledgers.get(ServiceKey.parse(name))
         if service and service.hosts and ledger and _is_down(plan, name):
-            after_s = max((each.since for each in ledger.out.values()), default=-math.inf) - change.plan_time
+            after_s = max((each.at for each in ledger.out.values()), default=-math.inf) - change.plan_time
             if 0 <= after_s <= ONSET_S and not _disturbance(world, plan, name):
                 yield Harm(service=name, text=f"{abbreviate_names(service.hosts)} has no healthy address")
 
 
 def _other_suspects(
-    world: World, plan: RoutingPlan, change: RecentChange, changes: Sequence[RecentChange], own: Sequence[Harm]
+    world: World,
+    plan: RoutingPlan,
+    change: RecentChange,
+    changes: Sequence[RecentChange],
+    own: Sequence[Harm],
 ) -> Iterator[int]:
     """A change is no suspect of failures that its baseline has, so only one that is close in time can be."""
     if any(not harm.clusters for harm in own):
@@ -320,13 +332,7 @@ def _other_suspects(
         is_close = abs(other.plan_time - change.plan_time) < 2 * SETTLE_S
         if is_close and other.record != change.record and not (other.undone_by or other.undoes):
             theirs = _harms(world, plan, other)
-            if all(
-                any(
-                    each.service == harm.service and (not harm.outcomes or each.outcomes & harm.outcomes)
-                    for each in theirs
-                )
-                for harm in own
-            ):
+            if all(any(map(harm.is_like, theirs)) for harm in own):
                 yield other.record
 
 
@@ -362,6 +368,10 @@ def _doubts_about_calls(change: RecentChange, calls: _Calls) -> Iterator[_Doubt]
 def _other_doubts(
     world: World, plan: RoutingPlan, change: RecentChange, tested: Collection[ServiceName]
 ) -> Iterator[_Doubt]:
+    if names := names_removed_by(world, change):
+        yield _Doubt(
+            UnknownCause.FAILURES, f"clients still ask for the removed name {abbreviate_names(names)}"
+        )
     failing = failing_callers(world)
     for name in sorted(filter(change.affects, {*plan.services, *failing})):
         if disturbance := _disturbance(world, plan, name):
@@ -377,7 +387,8 @@ def _unmeasured(
     world: World, plan: RoutingPlan, change: RecentChange, tested: Collection[ServiceName]
 ) -> Iterator[_Doubt]:
     parts = [*change.scope.unmeasured]
-    parts += [f"what {name} loses, as it is idle" for name in change.scope.losing if name not in tested]
+    idle = [name for name in change.scope.losing if name not in tested]
+    parts += [f"the idle service {name}, which loses a destination, a port or a name" for name in idle]
     lost = {name for name, cluster in plan.clusters.items() if cluster.liveness is Liveness.LOST}
     if clusters := sorted(unwatched_clusters(world, change.record) - lost):
         parts.append(f"all calls at the gateways of {abbreviate_names(clusters)}")

@@ -11,14 +11,7 @@ change. `passed` and `recovered` need successful calls.
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from gtm.incidents.change_verdict import (
-    PASSED_WITHIN,
-    ChangeVerdict,
-    Verdict,
-    change_verdict,
-    recovery_verdict,
-    service_verdict,
-)
+from gtm.incidents.change_verdict import Judgement, UnknownCause, Verdict, judge
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.affected_services import AffectedServices
 from gtm.model.ids import ServiceKey, ServiceName
@@ -42,7 +35,7 @@ class Observation:
 
     age_s: float
     """The time since that record, including outages of etcd."""
-    verdict: ChangeVerdict
+    verdict: Judgement
     other_suspect: int = 0
     """Another record that the same failures blame, or 0."""
     later_edit: int = 0
@@ -60,7 +53,7 @@ def advance(
     undo = next((each for each in changes if each.record == change.undone_by), None)
     if undo is None:
         return UndoStep(UndoState.RECOVERY_UNKNOWN, "the undo was itself rolled back")
-    verdict = recovery_verdict(world, plan, undo.record, change.broken_services)
+    verdict = judge(world, plan, undo, services=change.broken_services or None)
     return decide(
         change, Observation(age_s=world.calendar.age_s(undo.plan_time, world.clock), verdict=verdict)
     )
@@ -74,25 +67,23 @@ def decide(change: RecentChange, seen: Observation) -> UndoStep | None:
 
 
 def _decide_watching(change: RecentChange, seen: Observation) -> UndoStep | None:
-    verdict, names = seen.verdict, abbreviate_names(seen.verdict.services)
+    verdict = seen.verdict
     if change.undone_by:
         return UndoStep(UndoState.UNKNOWN, f"record {change.undone_by} rolled it back before a verdict")
     if seen.age_s > STALE_AFTER_S:
         return UndoStep(UndoState.UNKNOWN, "no manager could watch it to the end of its window")
     if verdict.verdict is Verdict.BROKEN and not seen.other_suspect:
-        return UndoStep(
-            UndoState.UNDONE, f"calls to {names} fail since record {change.record}", verdict.services
-        )
+        return UndoStep(UndoState.UNDONE, f"since record {change.record}, {verdict.detail}", verdict.services)
     if seen.age_s < WATCH_WINDOW_S:
         return None
     if verdict.verdict is Verdict.BROKEN:
-        detail = f"calls to {names} fail, but the cause may be record {seen.other_suspect}"
+        detail = f"{verdict.detail}, but the cause may be record {seen.other_suspect}"
     elif seen.later_edit:
         detail = f"record {seen.later_edit} changed its resources again"
     elif verdict.verdict is Verdict.PASSED:
-        return UndoStep(UndoState.PASSED, f"calls to {names} still succeed ({PASSED_WITHIN})")
+        return UndoStep(UndoState.PASSED, verdict.detail)
     else:
-        detail = verdict.reason
+        detail = verdict.detail
     return UndoStep(UndoState.UNKNOWN, detail)
 
 
@@ -101,39 +92,21 @@ def _decide_recovery(seen: Observation) -> UndoStep | None:
     if seen.age_s > STALE_AFTER_S:
         return UndoStep(UndoState.RECOVERY_UNKNOWN, "no manager could check the calls after the undo")
     if verdict.verdict is Verdict.PASSED:
-        return UndoStep(UndoState.RECOVERED, f"calls to {names} succeed again ({PASSED_WITHIN})")
+        return UndoStep(UndoState.RECOVERED, f"calls to {names} succeed again")
     if seen.age_s < RECOVERY_WINDOW_S:
         return None
-    if verdict.verdict is Verdict.BROKEN:
+    if verdict.verdict is Verdict.BROKEN or verdict.cause is UnknownCause.FAILURES:
         return UndoStep(UndoState.NOT_RECOVERED, f"calls to {names} still fail", verdict.services)
-    return UndoStep(UndoState.RECOVERY_UNKNOWN, verdict.reason)
+    return UndoStep(UndoState.RECOVERY_UNKNOWN, verdict.detail)
 
 
 def _observe_change(
     world: World, plan: RoutingPlan, change: RecentChange, changes: Sequence[RecentChange]
 ) -> Observation:
-    verdict = change_verdict(world, plan, change)
-    others = [each for each in changes if each.services != AffectedServices()]
-    later = [each for each in others if each.record > change.record]
-    repairs = {each.undone_by for each in others if each.broken_services}
-    earlier = [
-        each
-        for each in others
-        if each.record < change.record
-        and each.record not in repairs
-        and not 0 < each.undone_by < change.record
-        and not _has_deleted(world, change, verdict.services)
-    ]
-    suspects = (
-        each.record
-        for each in (*later, *reversed(earlier))
-        if verdict.verdict is Verdict.BROKEN
-        and all(
-            each.affects(service)
-            and service_verdict(world, plan, each.record, service).verdict is Verdict.BROKEN
-            for service in verdict.services
-        )
-    )
+    verdict = judge(world, plan, change, changes)
+    later = [each for each in changes if each.record > change.record and each.services != AffectedServices()]
+    has_deleted = _has_deleted(world, change, verdict.services)
+    suspects = (record for record in verdict.other_suspects if record > change.record or not has_deleted)
     edits = (each.record for each in later if not set(each.resources).isdisjoint(change.resources))
     return Observation(
         age_s=world.calendar.age_s(change.plan_time, world.clock),

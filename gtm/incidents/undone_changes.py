@@ -3,7 +3,7 @@
 
 from collections.abc import Iterator, Sequence
 
-from gtm.incidents.change_verdict import Verdict, service_verdict
+from gtm.incidents.change_verdict import Verdict, judge
 from gtm.incidents.wording import abbreviate_names, as_sentence
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan
@@ -26,9 +26,8 @@ def undo_incidents(world: World, plan: RoutingPlan, changes: Sequence[RecentChan
         if not change.broken_services or (change.undo_state is UndoState.NOT_UNDONE and change.undone_by):
             continue
         has_failed = change.undo_state in (UndoState.NOT_UNDONE, UndoState.NOT_RECOVERED)
-        is_failing = has_failed and any(
-            service_verdict(world, plan, change.record, service).verdict is Verdict.BROKEN
-            for service in change.broken_services
+        is_failing = has_failed and (
+            judge(world, plan, change, services=change.broken_services).verdict is Verdict.BROKEN
         )
         if is_failing or world.clock - change.plan_time < SHOWN_S:
             yield _incident(change, has_failed=has_failed, is_failing=is_failing)

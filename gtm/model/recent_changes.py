@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The recent changes of resources, as incidents and the automatic undo see them."""
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from enum import StrEnum
 
 import msgspec
@@ -52,6 +52,21 @@ class UndoState(StrEnum):
     RECOVERY_UNKNOWN = "recovery-unknown"
 
 
+class ChangeScope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """What a change does that the calls through gateways do not show."""
+
+    created: tuple[ServiceName, ...] = ()
+    """The new services, which had no successes to lose."""
+    reconfigured: tuple[ServiceName, ...] = ()
+    """The other services whose GlobalService it writes."""
+    losing: tuple[ServiceName, ...] = ()
+    """The services that lose a destination, a port or a name. Only a watched change lists these."""
+    lost_names: tuple[DnsName, ...] = ()
+    """The names that lose their addresses. Only a watched change lists these."""
+    unmeasured: tuple[str, ...] = ()
+    """The parts whose clients reach no gateway, each as a noun phrase."""
+
+
 class ChangeRecord(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of an audit record that the recent changes need."""
 
@@ -75,6 +90,7 @@ class ChangeRecord(msgspec.Struct, frozen=True, kw_only=True):
     """Whether sync manages the resources."""
     affects: AffectedServices | None = None
     """The services that the change affects."""
+    scope: ChangeScope | None = None
     intended: bool = False
     """Whether the change is a deliberate shutdown."""
     undo_request: str = ""
@@ -119,6 +135,7 @@ class RecentChange:
     """The written and deleted resources."""
     services: AffectedServices | None = None
     """The services that the change affects, or None if the record does not list them."""
+    scope: ChangeScope = field(default_factory=ChangeScope)
     intended: bool = False
     """Whether the author marked the change as a deliberate shutdown."""
     is_undoable: bool = True

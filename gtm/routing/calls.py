@@ -50,7 +50,9 @@ def gateways_to_restart(world: World) -> dict[ClusterName, list[str]]:
     return {cluster: names for cluster, names in found.items() if names}
 
 
-def failing_callers(world: World) -> dict[ServiceName, dict[ClusterName, ResponseSample]]:
+def failing_callers(
+    world: World, *, at_any_host: bool = False
+) -> dict[ServiceName, dict[ClusterName, ResponseSample]]:
     """Return the samples in which failures have replaced the successes.
 
     Without a change, failures at unknown hosts may be a scan that began when the callers left.
@@ -58,7 +60,7 @@ def failing_callers(world: World) -> dict[ServiceName, dict[ClusterName, Respons
     failing: dict[ServiceName, dict[ClusterName, ResponseSample]] = {}
     for cluster, report in _response_reports(world):
         for sample in report.responses:
-            if sample.is_failing and (sample.changes or not sample.is_host_unknown):
+            if sample.is_failing and (at_any_host or sample.changes or not sample.is_host_unknown):
                 failing.setdefault(sample.service, {})[cluster] = sample
     return failing
 

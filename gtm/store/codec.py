@@ -17,6 +17,7 @@ import msgspec
 import pydantic
 
 from gtm.model.calendar import Calendar
+from gtm.model.change_samples import SHARED_HOSTS, ChangeSample
 from gtm.model.document import KINDS, Document
 from gtm.model.document_base import HOST, DocumentBase
 from gtm.model.errors import RecordError
@@ -384,6 +385,20 @@ def _validate_signals(record: SignalReport, shard: str) -> str | None:
             return f"responses: {error}"
         if responses.window_s <= 0 or min(responses.usual_per_s, responses.successes, responses.failures) < 0:
             return "responses: a count or the window is out of range"
+    return next(filter(None, map(_validate_change_sample, record.changes)), None)
+
+
+def _validate_change_sample(sample: ChangeSample) -> str | None:
+    try:
+        if sample.service != SHARED_HOSTS:
+            ServiceKey.parse(sample.service)
+    except ValueError as error:
+        return f"changes: {error}"
+    counts = [
+        number for each in sample.outcomes for number in (each.count, each.expected, each.count - each.new)
+    ]
+    if sample.window_s <= 0 or min(sample.baseline_s, sample.usual_per_s, sample.successes, *counts) < 0:
+        return "changes: a count or the window is out of range"
     return None
 
 

@@ -6,14 +6,16 @@ from collections import Counter
 from dataclasses import replace
 from types import SimpleNamespace
 
-from gtm.incidents.change_verdict import service_verdict
+from gtm.incidents.change_verdict import judge
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.model.affected_services import AffectedServices
+from gtm.model.change_samples import Outcome
 from gtm.model.ids import ServiceKey
 from gtm.model.persistent_map import Map
 from gtm.model.recent_changes import RecentChange
 from gtm.model.report import LoadReport, ServiceLoad
+from gtm.model.signals import ABANDONED
 from gtm.xds.resources.telemetry.response_stats import FailureSeries
 from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad
 from tests.support.failed_calls import SignalFeed
@@ -21,11 +23,43 @@ from tests.support.gateway_world import Fleet, gateway, route, service_document
 
 WEB, CART = "shop/web", "shop/cart"
 UNKNOWN_HOST = ""
+TCP, TCP_DENIED, SLOW = "tcp", "tcp-denied", "slow"
+_OUTCOMES = {
+    ABANDONED: Outcome.ABANDONED,
+    301: Outcome.REDIRECTED,
+    403: Outcome.DENIED,
+    404: Outcome.REJECTED,
+    429: Outcome.LIMITED,
+    503: Outcome.UNDELIVERED,
+}
 
 
 def calls(rate, status=200, service=WEB, cluster="eu"):
-    """Callers that send `rate` requests per second at random times."""
+    """Callers that send `rate` requests per second at random times.
+
+    `status` can also be a pair with an `Outcome`, `SLOW` for successes after 3 s, `TCP` or `TCP_DENIED`.
+    """
     return rate, status, service, cluster
+
+
+def _gateway_load(counts):
+    offered, failed, slow, connections = Counter(), Counter(), Counter(), Counter()
+    for (service, status), count in counts.items():
+        if status in (TCP, TCP_DENIED):
+            connections[service, "" if status == TCP else Outcome.DENIED] += count
+        elif status in (200, SLOW):
+            offered[ServiceKey.parse(service)] += count / INTERVAL_S
+            slow.update({(service, ms): count for ms in (256, 512, 1024, 2048) if status == SLOW})
+        else:
+            code, outcome = status if isinstance(status, tuple) else (status, _OUTCOMES.get(status))
+            failed[FailureSeries(service, service, code, False, outcome or Outcome.BACKEND)] += count
+    return GatewayLoad(
+        interval_s=INTERVAL_S,
+        total_rps_by_service=dict(offered),
+        failed_responses=failed,
+        slow_calls=slow,
+        connections=connections,
+    )
 
 
 class Streams:
@@ -77,34 +111,27 @@ class Streams:
 
     def verdict(self, change, service=WEB):
         """Return the verdict, or the cause if it is unknown."""
-        verdict = service_verdict(self.world, self.plan, change.record, service)
+        verdict = self.judge(change, [service])
         return verdict.cause or verdict.verdict
+
+    def judge(self, change, services=None):
+        return judge(self.world, self.plan, change, self.changes, services)
 
     def restart_manager(self):
         self.incidents = []
 
     def _report(self):
         for name, counts in self._pending.items():
-            offered = {
-                ServiceKey.parse(each): n / INTERVAL_S
-                for (each, status), n in counts.items()
-                if status == 200
-            }
-            failed = {
-                FailureSeries(each, each, status, is_offered=False): count
-                for (each, status), count in counts.items()
-                if status != 200
-            }
-            self._peak_rates[name].update(offered)
-            self._sites[name].loads.append(
-                GatewayLoad(interval_s=INTERVAL_S, total_rps_by_service=offered, failed_responses=failed)
-            )
+            load = _gateway_load(counts)
+            self._peak_rates[name].update(load.total_rps_by_service)
+            self._sites[name].loads.append(load)
             counts.clear()
         loads = {name: Map({"0": _load_report(name, rates)}) for name, rates in self._peak_rates.items()}
         world = self.feed.add_to(self.fleet.world()).evolve(clock=self.now_s, loads=Map(loads))
         self.world = self.edit_world(world)
         facts = LocalProcessHealth(previous_incidents=self.incidents, recent_changes=self.changes)
         found = compute_incidents(self.world, self.plan, facts)
+        self.warnings = [each for each in found if each.severity == "warning"]
         self.incidents = [each for each in found if each.severity == "critical"]
         for incident in self.incidents:
             self.opened.setdefault(incident.id, self.now_s)

@@ -9,8 +9,10 @@ from prometheus_client import CollectorRegistry, Gauge
 
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.ids import ServiceKey
+from gtm.model.signals import SignalReport
 from gtm.runtime.waiting import wait_for_event
 from gtm.xds.gateway.attempt_stats import can_count_attempts
+from gtm.xds.resources.names import FAILURES_BY_LISTENER
 from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad
 from gtm_agent.gateways.replica_set import GatewayReplicas
 from gtm_agent.health.observer import ObservedService
@@ -55,7 +57,9 @@ class SignalTracker:
         else:
             now_s = asyncio.get_running_loop().time()
             self._gateway_signals.record(node_id, load, now_s, self._connected_nodes())
-        if not self._counts_all_responses():
+        nodes = [each for gateway in self._gateways.values() for each in gateway.extensions.values()]
+        self.responses.counts_in_detail = all(FAILURES_BY_LISTENER in each for each in nodes)
+        if not all(map(can_count_attempts, nodes)):
             self.responses.clear()  # the failures at the other gateways would count as successes
         if self._gateway_signals.signals is not before:
             self._changed.set()
@@ -99,10 +103,6 @@ class SignalTracker:
         """Return the Envoys' node IDs, or none while a gateway has yet to connect."""
         nodes_by_gateway = [gateway.extensions for gateway in self._gateways.values()]
         return [node_id for nodes in nodes_by_gateway for node_id in nodes] if all(nodes_by_gateway) else []
-
-    def _counts_all_responses(self) -> bool:
-        nodes = (each for gateway in self._gateways.values() for each in gateway.extensions.values())
-        return all(map(can_count_attempts, nodes))
 
     def _count_unsupported(self) -> int:
         return sum(gateway.lacks_signals for gateway in self._gateways.values())

@@ -40,7 +40,7 @@ async def following(store):
     windows = ResponseWindows()
     task = asyncio.create_task(follow_response_inputs(store, "eu", windows))
     try:
-        await until(lambda: windows._stored)
+        await until(lambda: windows._stored.responses)
         yield windows
     finally:
         task.cancel()
@@ -51,7 +51,7 @@ async def following(store):
 def report(windows, *loads):
     for load in loads:
         windows.add([load], 5.0, asyncio.get_running_loop().time())
-    return [(sample.is_failing, sample.changes) for sample in windows.samples]
+    return [(sample.is_failing, sample.changes) for sample in windows.report.responses]
 
 
 async def test_a_new_leader_continues_an_outage_until_calls_succeed():

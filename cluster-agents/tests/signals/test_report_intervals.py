@@ -56,6 +56,6 @@ def test_an_outage_is_reported_soon_after_another_gateways_long_interval(long_in
         other = replace(idle, attempts_interval_s=long_interval_s) if index == 1 else idle
         signals.record("gw-1", load, 5.0 * index, ["gw-1", "gw-2"])
         signals.record("gw-2", other, 5.0 * index, ["gw-1", "gw-2"])
-    [sample] = signals.responses.samples
+    [sample] = signals.responses.report.responses
     assert sample.is_failing
     assert sample.usual_per_s > 2

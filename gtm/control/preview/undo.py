@@ -12,7 +12,7 @@ from gtm.model.document import Document
 from gtm.model.ids import DnsName, DocumentKey, ServiceName
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.routing.calls import response_samples, uncounted_clusters
+from gtm.routing.calls import change_samples, uncounted_clusters
 
 
 def losses_in_use(
@@ -51,6 +51,7 @@ def _unused_names(world: World) -> set[DnsName]:
 def _may_serve_calls(world: World, service: ServiceName) -> bool:
     if uncounted_clusters(world):
         return True
-    if samples := response_samples(world).get(service):
-        return any(sample.successes for sample in samples.values())
+    if samples := [sample for _, sample in change_samples(world) if sample.service == service]:
+        newest = max(sample.record for sample in samples)
+        return any(sample.successes for sample in samples if sample.record == newest)
     return requests_per_second(world, {service}).get(service, 0.0) > 0

@@ -203,7 +203,9 @@ class FleetMetrics:
             "1 while a service's calls fail after a change with --intended; otherwise absent",
             labels=["gtm_service"],
         )
-        for service in services_shut_down(self._manager.world, recent_changes_of(self._manager)):
+        for service in services_shut_down(
+            self._manager.world, self._manager.plan, recent_changes_of(self._manager)
+        ):
             shut_down.add_metric([service], 1)
         yield from (silent, out, fails_open, shut_down)
         yield from readiness_metrics(self._manager)

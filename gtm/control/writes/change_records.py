@@ -13,11 +13,19 @@ import msgspec
 
 from gtm.control.writes.affected_services import affected_services
 from gtm.control.writes.audit_log import unpack_previous_values
+from gtm.control.writes.change_scope import change_scope
 from gtm.control.writes.undone_versions import without_sync_record
 from gtm.model.document import Document
 from gtm.model.hosts.ownership import SYNC_SOURCE
 from gtm.model.ids import DnsName, DocumentKey, PlanTime
-from gtm.model.recent_changes import KINDS_WITH_HOSTS, ChangeRecord, ChangeSource, RecentChange, UndoState
+from gtm.model.recent_changes import (
+    KINDS_WITH_HOSTS,
+    ChangeRecord,
+    ChangeScope,
+    ChangeSource,
+    RecentChange,
+    UndoState,
+)
 from gtm.model.world import World
 from gtm.runtime.supervision import log_and_suppress
 from gtm.store.codec import decode_or_none, parse_store_key
@@ -41,13 +49,18 @@ class _StoredResource(msgspec.Struct):
 
 
 def describe_reach(
-    world: World, documents: Sequence[Document], keys_to_delete: Sequence[DocumentKey]
+    world: World,
+    documents: Sequence[Document],
+    keys_to_delete: Sequence[DocumentKey],
+    is_watched: bool = False,
 ) -> dict[str, object]:
     """Return the audit fields for the services that a change affects, and the origin of its resources."""
     fields: dict[str, object] = {}
     # A resource that breaks the analysis must stay changeable. The record then counts for every service.
     with log_and_suppress("affected_services_failed"):
         fields["affects"] = affected_services(world, documents, keys_to_delete)
+    with log_and_suppress("change_scope_failed"):
+        fields["scope"] = change_scope(world, documents, keys_to_delete, with_preview=is_watched)
     changed = [*documents, *(world.documents[key] for key in keys_to_delete if key in world.documents)]
     if changed and all(SYNC_SOURCE in document.metadata.annotations for document in changed):
         fields["synced"] = True
@@ -105,6 +118,7 @@ def _change_of(record: ChangeRecord, revision: int) -> RecentChange:
         revision=revision,
         resources=record.documents,
         services=record.affects,
+        scope=record.scope or ChangeScope(unmeasured=("what the change does outside the gateways",)),
         intended=record.intended,
         is_undoable=bool(record.before or record.bulk),
         undoes=record.undoes,

@@ -4,13 +4,16 @@
 from collections.abc import Collection, Iterator, Sequence
 from itertools import islice
 
+from gtm.control.preview.losses import LossKind
+from gtm.control.preview.warnings import preview
 from gtm.control.writes.affected_services import MAX_NAMES
 from gtm.control.writes.proposed_state import changes_behavior
 from gtm.model.document import Document, GlobalService
-from gtm.model.ids import DocumentKey, ServiceName
+from gtm.model.ids import DocumentKey
 from gtm.model.recent_changes import ChangeScope
 from gtm.model.world import World
 
+_STEPS_WITH_LOSSES = 2
 _UNMEASURED_KINDS = {
     "DnsZone": "the static records and other answers of",
     "DnsPublication": "the records of",
@@ -22,9 +25,10 @@ def change_scope(
     world: World,
     documents: Sequence[Document],
     keys_to_delete: Collection[DocumentKey],
-    losing: Collection[ServiceName],
+    *,
+    with_preview: bool,
 ) -> ChangeScope:
-    """`losing` are the services that lose a destination or a name, according to the preview."""
+    """The preview finds the lost destinations and names. It can take seconds in a large fleet."""
     written = [each for each in documents if changes_behavior(world.documents.get(each.key), each)]
     keys = [*(document.key for document in written), *keys_to_delete]
     unmeasured = [f"{_UNMEASURED_KINDS[key.kind]} {key}" for key in keys if key.kind in _UNMEASURED_KINDS]
@@ -33,11 +37,14 @@ def change_scope(
         is_known = service.service in old or service.service in world.services
         (reconfigured if is_known else created).append(str(service.service))
         unmeasured += _unmeasured_parts(old.get(service.service), service)
-    deleted = {f"{key.namespace}/{key.name}" for key in keys_to_delete if key.kind == "GlobalService"}
+    steps = islice(preview(world, written, keys_to_delete), _STEPS_WITH_LOSSES if with_preview else 0)
+    losses = [loss for step in steps for loss in step.losses]
+    names = {host for loss in losses if loss.kind is LossKind.DNS_ANSWERS for host in loss.hosts}
     return ChangeScope(
         created=tuple(created[:MAX_NAMES]),
         reconfigured=tuple(reconfigured[:MAX_NAMES]),
-        losing=tuple(islice(sorted({*losing, *deleted} - {""}), MAX_NAMES)),
+        losing=tuple(sorted({loss.service for loss in losses} - {""})[:MAX_NAMES]),
+        lost_names=tuple(sorted(names)[:MAX_NAMES]),
         unmeasured=tuple(unmeasured[:MAX_NAMES]),
     )
 

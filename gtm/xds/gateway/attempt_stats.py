@@ -22,7 +22,13 @@ from envoy.config.accesslog.v3.accesslog_pb2 import (
 )
 from envoy.config.core.v3.extension_pb2 import TypedExtensionConfig
 from envoy.config.listener.v3 import listener_pb2
-from envoy.data.accesslog.v3.accesslog_pb2 import AccessLogType, TcpConnectionEnd, TcpPeriodic, UpstreamEnd, UpstreamPeriodic
+from envoy.data.accesslog.v3.accesslog_pb2 import (
+    AccessLogType,
+    TcpConnectionEnd,
+    TcpPeriodic,
+    UpstreamEnd,
+    UpstreamPeriodic,
+)
 from envoy.extensions.access_loggers.stats.v3 import stats_pb2
 from envoy.extensions.filters.http.router.v3 import router_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
