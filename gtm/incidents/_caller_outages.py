@@ -154,10 +154,8 @@ def _previous_incident(facts: LocalProcessHealth, services: Iterable[ServiceName
 
 
 def _outages(world: World, plan: RoutingPlan, facts: LocalProcessHealth) -> list[_Outage]:
-    failing_by_service, blames_by_service = (
-        failing_callers(world, at_any_host=True),
-        blame_by_service(world, plan, facts.recent_changes),
-    )
+    failing_by_service = failing_callers(world, at_any_host=True)
+    blames_by_service = blame_by_service(world, plan, facts.recent_changes)
     without_upstream = _calls_without_upstream(world, plan, facts)
     outages = []
     for name in sorted({*failing_by_service, *blames_by_service, *without_upstream}):

@@ -113,7 +113,7 @@ class Judgement:
     cause: UnknownCause | None = None
     harms: tuple[Harm, ...] = ()
     other_suspects: tuple[int, ...] = ()
-    """The other changes in effect that the same failures blame, newest first."""
+    """The other changes that the same failures blame, newest first."""
 
 
 class _Doubt(NamedTuple):
@@ -330,7 +330,8 @@ def _other_suspects(
         return  # No other change has taken these names.
     for other in sorted(changes, key=lambda each: -each.record):
         is_close = abs(other.plan_time - change.plan_time) < 2 * SETTLE_S
-        if is_close and other.record != change.record and not (other.undone_by or other.undoes):
+        was_in_effect = not 0 < other.undone_by < change.record
+        if is_close and was_in_effect and other.record != change.record and not other.undoes:
             theirs = _harms(world, plan, other)
             if all(any(map(harm.is_like, theirs)) for harm in own):
                 yield other.record

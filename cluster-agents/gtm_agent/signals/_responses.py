@@ -366,7 +366,7 @@ def _by_identity(report: SignalReport) -> dict[object, ResponseSample | ChangeSa
 
 
 def _is_due(stored: ResponseSample | ChangeSample, current: ResponseSample | ChangeSample) -> bool:
-    """While a verdict is open, the managers get each report with failures, and the one that ends the watch."""
+    """During a watch, the managers get each report with failures, and the one that ends the watch."""
     if stored.window_s <= current.window_s <= STALE_AFTER_S and current.is_failing:
         return current != stored
     if stored.window_s < WATCH_WINDOW_S - SETTLE_S <= current.window_s:

@@ -7,7 +7,7 @@ from contextlib import AsyncExitStack
 
 import pytest
 
-from gtm.incidents.change_verdict import Verdict, recovery_verdict, service_verdict
+from gtm.incidents.change_verdict import Verdict, judge
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.model.affected_services import AffectedServices
@@ -105,11 +105,15 @@ async def test_each_bad_change_opens_an_incident_that_names_it(tmp_path, pki, se
             world = feed.add_to(bare_world)
             for name, change in changes.items():
                 if verdicts.get(name) is not Verdict.PASSED:
-                    found = service_verdict(world, plan, change.record, f"shop/{name}")
+                    found = judge(world, plan, change)
                     verdicts[name] = found.verdict
                     causes[name][found.cause] += 1
             statuses.update({name: samples["eu"].status for name, samples in failing_callers(world).items()})
-            return verdicts == {**dict.fromkeys(STATUSES, Verdict.BROKEN), "harmless": Verdict.PASSED}
+            is_outage = {name for name, by in failing_callers(world).items() if by["eu"].window_s > 14}
+            return len(is_outage) == len(STATUSES) and verdicts == {
+                **dict.fromkeys(STATUSES, Verdict.BROKEN),
+                "harmless": Verdict.PASSED,
+            }
 
         try:
             await eventually(are_all_decided, "every change has its verdict")
@@ -124,15 +128,19 @@ async def test_each_bad_change_opens_an_incident_that_names_it(tmp_path, pki, se
             for name in STATUSES
         }
 
-        repaired = [f"shop/{name}" for name in STATUSES if name != "hanging"]
+        repaired = [name for name in STATUSES if name != "hanging"]
         mesh.publish(services=services)
         await apply(mesh, BEFORE)
-        feed.note_change(RecentChange(record=9, services=AffectedServices(fleet=True)))
+        undos = [
+            change_of(20 + index, name, undoes=changes[name].record) for index, name in enumerate(repaired)
+        ]
+        for undo in undos:
+            feed.note_change(undo)
 
         async def have_recovered():
             await asyncio.sleep(0.5)
             world = feed.add_to(mesh.fleet.world())
-            return recovery_verdict(world, mesh.fleet.plan(), 9, repaired).verdict is Verdict.PASSED
+            return all(judge(world, plan, undo).verdict is Verdict.PASSED for undo in undos)
 
         await eventually(have_recovered, "the callers have recovered")
         assert mesh.refusals == []

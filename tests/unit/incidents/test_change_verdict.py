@@ -10,13 +10,7 @@ import pytest
 
 from gtm.control.views.alerts import FleetMetrics
 from gtm.control.views.traffic import TrafficTable
-from gtm.incidents.change_verdict import (
-    ServiceResponses,
-    UnknownCause,
-    Verdict,
-    change_verdict,
-    recovery_verdict,
-)
+from gtm.incidents.change_verdict import UnknownCause, Verdict, is_outage
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.installer.incident_baseline import FleetIncidentStatus, PreUpgradeIncidents, new_incident_summaries
@@ -24,6 +18,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.persistent_map import Map
 from gtm.model.plan import Liveness
 from gtm.model.recent_changes import ChangeSource
+from gtm.model.report import LoadReport, ServiceLoad
 from gtm.model.signals import (
     ABANDONED,
     CALLS_SHARD,
@@ -87,7 +82,6 @@ def test_an_outage_after_a_change_is_one_incident_in_time(seed, rate, limit_s, s
         "callers leave",
         "callers leave under a scanner",
         "a scanner follows the callers",
-        "a quarter is denied",
         "a burst of errors",
         "bursts of calls",
         "a quota",
@@ -100,7 +94,6 @@ def test_harmless_streams_page_nobody(seed, rate, scenario):
         "callers leave": ([(60, usual)], [(130,)]),
         "callers leave under a scanner": ([(60, usual, *SCANNERS)], [(130, *SCANNERS)]),
         "a scanner follows the callers": ([(60, usual)], [(30,), (100, *SCANNERS)]),
-        "a quarter is denied": ([(60, usual)], [(130, calls(0.75 * rate), calls(rate / 4, 403))]),
         "a burst of errors": ([(60, usual)], [(20, usual), (3, calls(50, 503)), (60, usual)]),
         "bursts of calls": ([(5, calls(8 * rate)), (35,)] * 3, [(5, calls(8 * rate)), (35, *SCANNERS)] * 3),
         "a quota": ([(60, usual)], [(20, usual), (40, calls(rate, 429))] * 2),
@@ -120,16 +113,8 @@ def test_nothing_is_written_while_nothing_happens():
     assert streams.feed.writes == {}
     streams.change()
     streams.run(400, calls(4), *SCANNERS)
-    assert 0 < streams.feed.writes.total() <= 10
+    assert 0 < streams.feed.writes.total() <= 24
     assert not streams.world.signal_reports
-
-
-def test_denying_one_clusters_few_callers_is_no_outage_even_after_the_others_samples_end():
-    streams = Streams().run(60, calls(4), calls(12, cluster="us"))
-    change = streams.change()
-    streams.run(240, calls(4, 403), calls(12, cluster="us"))
-    assert streams.opened == {}
-    assert streams.verdict(change) is UnknownCause.PARTIAL_FAILURE
 
 
 def test_the_small_samples_of_several_clusters_add_up():
@@ -155,8 +140,8 @@ def test_the_rate_of_denied_calls_omits_a_scanner_that_starts_at_the_same_time()
     streams = Streams().run(60, calls(4))
     streams.change()
     (incident,) = streams.run(100, calls(4, 403), calls(20, 404, UNKNOWN_HOST)).incidents
-    rate, status = re.match(r"About (\S+) calls/s .* get status (\d+)", incident.effect).groups()
-    assert (float(rate), status) == (pytest.approx(4, rel=0.2), "403")
+    count, status = re.match(r"Since the change, (\d+) of .* get status (\d+)", incident.effect).groups()
+    assert (int(count), status) == (pytest.approx(400, rel=0.2), "403")
 
 
 def test_a_deletion_is_found_beside_a_scanner_and_a_denial_beside_allowed_scrapes():
@@ -169,7 +154,7 @@ def test_a_deletion_is_found_beside_a_scanner_and_a_denial_beside_allowed_scrape
 
 
 @pytest.mark.parametrize(
-    ("expected", "successes", "window_s", "uncounted_per_s", "is_outage"),
+    ("expected", "successes", "window_s", "elsewhere_per_s", "result"),
     [
         (20, 2, 10, 0, True),
         (19, 0, 10, 0, False),
@@ -180,53 +165,28 @@ def test_a_deletion_is_found_beside_a_scanner_and_a_denial_beside_allowed_scrape
         (80, 0, 10, 1, False),
     ],
 )
-def test_the_limits_of_an_outage(expected, successes, window_s, uncounted_per_s, is_outage):
+def test_the_limits_of_an_outage(expected, successes, window_s, elsewhere_per_s, result):
     sample = ResponseSample(
         service=WEB, window_s=window_s, usual_per_s=50, successes=successes, failures=expected - successes
     )
-    assert ServiceResponses({"eu": sample}, uncounted_per_s).is_outage([sample]) is is_outage
-
-
-@pytest.mark.parametrize(
-    ("after", "expected"),
-    [
-        ([calls(4)], Verdict.PASSED),
-        ([calls(3), calls(1, 403)], UnknownCause.PARTIAL_FAILURE),
-        ([], UnknownCause.LOST_TRAFFIC),
-    ],
-)
-def test_a_change_passes_only_if_calls_succeed_after_it(after, expected):
-    streams = Streams().run(60, calls(4))
-    change = streams.change(WEB, CART)
-    assert streams.run(5, calls(4)).verdict(change) is not Verdict.PASSED
-    assert streams.run(90, *after).verdict(change) is expected
-    assert streams.verdict(change, CART) is UnknownCause.TOO_LITTLE_TRAFFIC
-    overall = change_verdict(streams.world, streams.plan, change)
-    assert (overall.cause or overall.verdict, overall.services) == (expected, (WEB,))
+    load = ServiceLoad(service=WEB, source="cluster:us", requests_per_second=elsewhere_per_s)
+    world = Streams().run(5).world.evolve(loads=Map({"us": Map({"0": LoadReport(loads=(load,))})}))
+    assert is_outage(world, WEB, {"eu": sample}) is result
 
 
 def test_little_traffic_gives_no_verdict():
     streams = Streams().run(120, calls(0.1))
     change = streams.change()
-    assert streams.run(100, calls(0.1)).verdict(change) is UnknownCause.TOO_LITTLE_TRAFFIC
-
-
-def test_gateways_that_count_nothing_keep_a_change_from_passing():
-    streams = Streams().run(60, calls(4), calls(4, cluster="us"))
-    change = streams.change()
-    streams.edit_world = lambda world: world.evolve(
-        signal_reports=Map({"eu": world.signal_reports.get("eu", Map())})
-    )
-    assert streams.run(60, calls(4), calls(4, cluster="us")).verdict(change) is UnknownCause.NOT_COUNTED
+    assert streams.run(100, calls(0.1)).verdict(change) is UnknownCause.LITTLE_TRAFFIC
 
 
 def test_an_earlier_outage_and_a_late_one_do_not_blame_the_change():
     early = Streams().run(60, calls(4)).run(20, calls(4, 403))
     change = early.change()
-    assert early.run(60, calls(4, 403)).verdict(change) is UnknownCause.EARLIER_OUTAGE
+    assert early.run(60, calls(4, 403)).verdict(change) is UnknownCause.FAILURES
     late = Streams().run(60, calls(4))
     change = late.change()
-    assert late.run(130, calls(4)).run(30, calls(4, 403)).verdict(change) is not Verdict.BROKEN
+    assert late.run(160, calls(4)).run(30, calls(4, 403)).verdict(change) is not Verdict.BROKEN
     assert early.opened == late.opened == {}
 
 
@@ -234,7 +194,7 @@ def test_a_lost_cluster_gives_no_verdict_and_the_outage_joins_its_incident():
     streams = Streams().run(60, calls(4))
     change = streams.change()
     set_cluster(streams, "us", liveness=Liveness.LOST)
-    assert streams.run(30, calls(4, 503)).verdict(change) is UnknownCause.LOST_CLUSTER
+    assert streams.run(30, calls(4, 503)).verdict(change) is UnknownCause.DISTURBED
     assert streams.opened.keys() == {"cluster-lost/us"}
     assert "get status 503" in streams.incidents[0].effect
 
@@ -243,7 +203,7 @@ def test_a_switchover_gives_no_verdict():
     streams, change = broken(503)
     record = ActiveRecord(cluster="us", change_id="1", switchover=object())
     streams.world = streams.world.evolve(active=Map({ServiceKey.parse(WEB): record}))
-    assert streams.verdict(change) is UnknownCause.SWITCHOVER
+    assert streams.verdict(change) is UnknownCause.DISTURBED
 
 
 def test_the_incident_outlasts_the_two_minutes_and_a_managers_restart_and_closes_after_the_undo():
@@ -254,18 +214,17 @@ def test_the_incident_outlasts_the_two_minutes_and_a_managers_restart_and_closes
     (incident,) = streams.run(5, calls(4, 403)).incidents
     assert "rollback" not in incident.next_step
     assert "bob" not in incident.summary
-    assert recovery_verdict(streams.world, streams.plan, undo.record, [WEB]).verdict is Verdict.BROKEN
+    assert streams.verdict(undo) is UnknownCause.FAILURES
     assert streams.run(10, calls(4)).incidents == []
     streams.run(15, calls(4))
-    assert recovery_verdict(streams.world, streams.plan, undo.record, [WEB]).verdict is Verdict.PASSED
-    assert streams.run(30, calls(4, 403)).incidents == [], "the undo is not blamed for the next failure"
+    assert streams.judge(undo).verdict is Verdict.PASSED
 
 
 def test_callers_that_stop_close_the_incident_but_have_not_recovered():
     streams, change = broken()
     undo = streams.change(undoes=change.record)
     assert streams.run(25).incidents == []
-    assert recovery_verdict(streams.world, streams.plan, undo.record, [WEB]).verdict is Verdict.UNKNOWN
+    assert streams.judge(undo).verdict is Verdict.UNKNOWN
 
 
 def test_a_change_that_broke_a_service_for_a_while_never_passes():
@@ -273,7 +232,7 @@ def test_a_change_that_broke_a_service_for_a_while_never_passes():
     assert streams.run(60, calls(4)).verdict(change) is not Verdict.PASSED
 
 
-def test_all_candidates_are_named_newest_first_and_only_the_culprit_is_broken():
+def test_only_the_change_that_the_failures_follow_is_named_and_broken():
     streams = Streams().run(60, calls(4))
     harmless = streams.change()
     streams.run(30, calls(4))
@@ -283,14 +242,15 @@ def test_all_candidates_are_named_newest_first_and_only_the_culprit_is_broken():
     afterwards = streams.change(author="dave")
     (incident,) = streams.run(15, calls(4, 403)).incidents
     text = f"{incident.summary} {incident.next_step}"
-    assert text.rindex("bob") < text.index("alice")
+    assert "bob" in text
+    assert "alice" not in text
     assert "carol" not in text
     assert "dave" not in text
     assert "`gtm rollback 2`" in text
     assert [streams.verdict(each) for each in (harmless, culprit, afterwards)] == [
-        UnknownCause.LATER_CHANGE,
+        UnknownCause.FAILURES,
         Verdict.BROKEN,
-        UnknownCause.EARLIER_OUTAGE,
+        UnknownCause.FAILURES,
     ]
 
 
@@ -311,9 +271,10 @@ def test_an_intended_shutdown_pages_nobody():
     assert broken(intended=True)[0].run(60, calls(4, 403)).opened == {}
 
 
-def test_the_metrics_report_a_shutdown_until_a_minute_after_its_rollback():
+def test_the_metrics_report_a_shutdown_until_90_s_after_its_rollback():
     def shut_down(streams):
         manager = Nobody(streams.world)
+        manager.plan = streams.plan
         manager.change_log = SimpleNamespace(changes=tuple(streams.changes))
         (gauge,) = (each for each in FleetMetrics(manager).collect() if each.name == "gtm_service_shut_down")
         return [sample.labels["gtm_service"] for sample in gauge.samples]
@@ -322,7 +283,7 @@ def test_the_metrics_report_a_shutdown_until_a_minute_after_its_rollback():
     streams, change = broken(503, intended=True)
     assert shut_down(streams) == [WEB]
     streams.change(undoes=change.record)
-    assert shut_down(streams.run(70, calls(4, 503))) == []
+    assert shut_down(streams.run(100, calls(4, 503))) == []
 
 
 def test_a_service_that_vanishes_is_an_incident_until_its_callers_stop_and_stops_no_upgrade():

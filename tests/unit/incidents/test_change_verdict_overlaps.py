@@ -9,7 +9,7 @@ import pytest
 
 from gtm.control.views.traffic import TrafficTable
 from gtm.incidents import compute
-from gtm.incidents.change_verdict import UnknownCause, Verdict, change_verdict
+from gtm.incidents.change_verdict import UnknownCause, Verdict, judge
 from gtm.incidents.undo_machine import advance
 from gtm.incidents.wording import alert_text
 from gtm.model.affected_services import AffectedServices
@@ -44,7 +44,8 @@ def test_a_change_just_after_a_deliberate_shutdown_is_not_blamed_for_it():
     streams = Streams().run(60, calls(4))
     streams.change(intended=True)
     harmless = streams.run(2, calls(4, 403)).change()
-    assert streams.run(30, calls(4, 403)).verdict(harmless) is UnknownCause.INTENDED
+    assert streams.run(30, calls(4, 403)).judge(harmless).other_suspects == (1,)
+    assert streams.opened == {}
 
 
 def test_a_deliberate_shutdown_that_was_rolled_back_no_longer_hides_failures():
@@ -53,7 +54,7 @@ def test_a_deliberate_shutdown_that_was_rolled_back_no_longer_hides_failures():
     assert streams.run(10, calls(4, 403)).run(60, calls(4)).opened == {}
     streams, change = broken(intended=True)
     streams.change(undoes=change.record)
-    assert streams.run(90, calls(4, 403)).opened.keys() == {INCIDENT}
+    assert streams.run(100, calls(4, 403)).opened.keys() == {INCIDENT}
 
 
 def test_a_deliberate_change_of_the_whole_fleet_does_not_hide_a_later_outage():
@@ -85,8 +86,8 @@ def test_a_change_does_not_pass_while_clients_ask_for_a_name_that_it_may_have_re
     streams = Streams().run(60, calls(4))
     policy, service = streams.change(), streams.change(resources=(f"GlobalService/{WEB}",))
     world = with_removed_name(streams.run(60, calls(4)).world)
-    assert change_verdict(world, streams.plan, service).cause is UnknownCause.NAME_REMOVED
-    assert change_verdict(world, streams.plan, policy).verdict is Verdict.PASSED
+    assert judge(world, streams.plan, service).cause is UnknownCause.FAILURES
+    assert judge(world, streams.plan, policy).verdict is Verdict.PASSED
 
 
 def test_a_name_that_is_missed_later_joins_the_incident_of_its_deleted_service():
@@ -120,8 +121,8 @@ def test_a_service_that_is_found_down_later_joins_the_incident_of_its_change(mon
     [
         ({"counts_responses": True}, Verdict.PASSED, "healthy"),
         ({"connected": False}, Verdict.PASSED, "healthy"),
-        ({"needs_restart_to_count": True}, UnknownCause.NOT_COUNTED, "degraded"),
-        ({}, UnknownCause.NOT_COUNTED, "healthy"),
+        ({"needs_restart_to_count": True}, UnknownCause.UNMEASURED, "degraded"),
+        ({}, UnknownCause.UNMEASURED, "healthy"),
     ],
 )
 def test_a_gateway_that_cannot_count_may_deny_calls_that_no_load_shows(fields, expected, health):
@@ -130,7 +131,9 @@ def test_a_gateway_that_cannot_count_may_deny_calls_that_no_load_shows(fields, e
     table.update(0.0, streams.run(60, calls(4)).world, streams.plan)
     status = GatewayStatus(**{"connected": True, **fields})
     world = streams.world.evolve(gateways=Map({"us": Map({"gw": status})}))
-    verdict = change_verdict(world, streams.plan, change)
+    if not status.counts_responses:  # Its agent then writes no samples.
+        world = world.evolve(signal_reports=Map({"eu": world.signal_reports["eu"]}))
+    verdict = judge(world, streams.plan, change)
     table.update(1.0, world, streams.plan)
     assert (verdict.cause or verdict.verdict, table.services(WEB)[0].health) == (expected, health)
 
@@ -190,7 +193,7 @@ def test_a_service_that_vanishes_a_minute_after_a_change_does_not_blame_it():
     streams = Streams().run(60, calls(4))
     change = streams.change()
     set_clusters_of_web(streams.run(60, calls(4)))
-    assert streams.run(30, calls(4, 503)).verdict(change) is UnknownCause.SERVICE_DOWN
+    assert streams.run(30, calls(4, 503)).verdict(change) is UnknownCause.FAILURES
     assert streams.opened.keys() == {f"service-missing/{WEB}"}
     assert "Export the service" in streams.incidents[0].next_step
 

@@ -1,222 +1,251 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Each condition and limit of the verdict on a change, in tables."""
+"""Each row of the verdict table, for generated streams of requests through the agents' counters."""
+
+from dataclasses import replace
 
 import msgspec
+import pytest
 
-from gtm.incidents.change_verdict import UnknownCause, Verdict, change_verdict, recovery_verdict
-from gtm.model.affected_services import AffectedServices
+from gtm.incidents.change_verdict import UnknownCause, Verdict
+from gtm.incidents.shutdowns import services_shut_down
+from gtm.incidents.undo_machine import advance
+from gtm.model.change_samples import Outcome
 from gtm.model.ids import ServiceKey
+from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.persistent_map import Map
-from gtm.model.plan import Liveness
-from gtm.model.recent_changes import RecentChange
-from gtm.model.report import GatewayStatus, LoadReport, ServiceLoad
-from gtm.model.signals import RESPONSES_SHARD, ResponseSample, Signal, SignalReport
-from gtm.model.single_active import ActiveRecord
+from gtm.model.recent_changes import ChangeScope, UndoState
+from gtm.model.report import GatewayStatus
+from gtm.model.signals import ABANDONED, RESPONSES_SHARD, ResponseSample, SignalReport
 from gtm.model.vote import WitnessHeartbeat
-from gtm.routing.compute import compute_plan
+from tests.support.request_streams import CART, SLOW, TCP, TCP_DENIED, UNKNOWN_HOST, WEB, Streams, calls
 from tests.support.tables import rows
-from tests.unit.routing import worlds
 
-WEB, CART = "shop/web", "shop/cart"
-WEB_KEY = ServiceKey.parse(WEB)
-WORLD = worlds.world(healthy={"eu": 10, "us": 10})
-PLAN, _ = compute_plan(WORLD)
-CHANGE = RecentChange(
-    record=5, resources=(f"GlobalService/{WEB}",), services=AffectedServices(services=(WEB, CART))
+POLICY, ROUTE, SERVICE = (
+    f"{kind}/{WEB}" for kind in ("AuthorizationPolicy", "VirtualService", "GlobalService")
 )
-BROKEN, PASSED = Verdict.BROKEN, Verdict.PASSED
-PARTIAL, QUIET = UnknownCause.PARTIAL_FAILURE, UnknownCause.TOO_LITTLE_TRAFFIC
-EARLIER, LATER = UnknownCause.EARLIER_OUTAGE, UnknownCause.LATER_CHANGE
-NOT_COUNTED, LOST_TRAFFIC = UnknownCause.NOT_COUNTED, UnknownCause.LOST_TRAFFIC
+CUT = (200, Outcome.CUT)
+INCIDENT = f"service-errors/{WEB}"
 
 
-def sample(successes=100, failures=0, *, usual=100, window_s=10, **fields):
-    """The calls since the change. `usual` is the number of successes that such a window had before."""
-    return ResponseSample(
-        **{"service": WEB, "changes": (5,), **fields},
-        window_s=window_s,
-        usual_per_s=usual / window_s,
-        successes=successes,
-        failures=failures,
+def mix(rate, share, status):
+    return [calls(rate * part, each) for part, each in ((1 - share, 200), (share, status)) if part]
+
+
+def named(streams):
+    return [each for each in (*streams.incidents, *streams.warnings) if each.kind == "service-errors"]
+
+
+def outcome(streams, change):
+    judgement = streams.judge(change)
+    return judgement.cause or judgement.verdict
+
+
+@pytest.mark.parametrize("rate", [10, 1000])
+@rows(
+    ("resource", "share", "status", "text"),
+    {
+        "a timeout cuts every download": (ROUTE, 1.0, CUT, "are cut after their headers"),
+        "a policy omits a path": (POLICY, 0.07, 403, "get status 403 from the gateways"),
+        "a tenth goes to a missing service": (ROUTE, 0.1, 503, "get status 503 from the gateways"),
+        "a route list omits a path": (ROUTE, 0.82, 404, "get status 404"),
+        "a redirect applies to itself": (ROUTE, 1.0, 301, "calls to shop/web"),
+    },
+)
+def test_the_gateways_own_failures_are_named_and_undone_within_30_s(rate, resource, share, status, text):
+    streams = Streams().run(30, calls(rate))
+    change = streams.change(resources=(resource,), undo_state=UndoState.WATCHING)
+    step = advance(streams.run(30, *mix(rate, share, status)).world, streams.plan, change, streams.changes)
+    assert (step.state, text in step.detail) == (UndoState.UNDONE, True)
+    (incident,) = named(streams)
+    assert "audit record 1 by alice" in incident.summary
+    assert incident.severity == ("critical" if share >= 0.2 else "warning")
+
+
+@pytest.mark.parametrize("rate", [10, 1000])
+def test_a_quota_per_minute_stays_one_incident_from_period_to_period(rate):
+    streams = Streams().run(30, calls(rate))
+    change = streams.change(resources=(SERVICE,))
+    streams.run(32, calls(rate)).run(28, calls(rate, 429))
+    for _ in range(3):
+        assert outcome(streams, change) is Verdict.BROKEN
+        assert [each.id for each in streams.run(32, calls(rate)).incidents] == [INCIDENT]
+        streams.run(28, calls(rate, 429))
+
+
+def test_an_address_list_that_omits_one_clusters_callers_is_an_incident_until_its_undo():
+    streams = Streams().run(60, calls(1), calls(9, cluster="us"))
+    change = streams.change()
+    streams.run(400, calls(1, 403), calls(9, cluster="us"))
+    streams.changes = []  # The managers have forgotten it.
+    assert [
+        (each.severity, each.clusters)
+        for each in named(streams.run(5, calls(1, 403), calls(9, cluster="us")))
+    ] == [("warning", ("eu",))]
+    streams.changes = [change]
+    undo = streams.change(undoes=change.record)
+    assert named(streams.run(30, calls(1), calls(9, cluster="us"))) == []
+    assert outcome(streams, undo) is Verdict.PASSED
+
+
+def test_a_partial_failure_that_survives_its_undo_has_not_recovered():
+    streams = Streams().run(60, calls(10))
+    change = streams.change()
+    undo = streams.run(30, *mix(10, 0.1, 403)).change(undoes=change.record, author="bob")
+    assert outcome(streams.run(60, *mix(10, 0.1, 403)), undo) is Verdict.BROKEN
+    assert "bob" not in named(streams)[0].summary
+
+
+@rows(
+    ("after", "expected"),
+    {
+        "a policy closes the port": ([calls(2, TCP_DENIED)], Verdict.BROKEN),
+        "the port is gone": ([], UnknownCause.LITTLE_TRAFFIC),
+        "nothing changes": ([calls(2, TCP)], Verdict.PASSED),
+    },
+)
+def test_connections_count_apart_from_a_services_many_requests(after, expected):
+    streams = Streams().run(60, calls(500), calls(2, TCP))
+    change = streams.change()
+    assert outcome(streams.run(30, calls(500), *after), change) is expected
+    assert len(streams.incidents) == (expected is Verdict.BROKEN)
+
+
+@rows(
+    ("phases", "expected", "text"),
+    {
+        "a delay of 3 s": ([(60, calls(10, SLOW))], UnknownCause.SLOWER, "take more than 2048 ms"),
+        "some of the backend's errors": ([(60, *mix(10, 0.3, 500))], UnknownCause.FAILURES, "the backend"),
+        "a late outage": ([(40, calls(10)), (60, calls(10, 500))], UnknownCause.FAILURES, "status 500"),
+        "late lost endpoints": ([(40, calls(10)), (60, calls(10, 503))], UnknownCause.FAILURES, "503"),
+        "a pod restarts": ([(4, calls(10)), (4, calls(10, 503)), (50, calls(10))], UnknownCause.FAILURES, ""),
+        "a late scanner": ([(40, calls(10)), (60, calls(10), calls(3, 404))], UnknownCause.FAILURES, "404"),
+        "clients follow a redirect": ([(60, calls(10), calls(2, 301))], UnknownCause.FAILURES, "redirected"),
+        "clients cancel": ([(60, *mix(10, 0.3, ABANDONED))], UnknownCause.FAILURES, "no response"),
+    },
+)
+def test_what_the_change_may_not_have_caused_is_unknown_and_never_broken(phases, expected, text):
+    streams = Streams().run(60, calls(10))
+    change = streams.change(resources=(ROUTE,))
+    for seconds, *phase in phases:
+        for _ in range(seconds):
+            assert outcome(streams.run(1, *phase), change) is not Verdict.BROKEN
+    assert (outcome(streams, change), text in streams.judge(change).detail) == (expected, True)
+    assert named(streams) == []
+
+
+@rows(
+    ("resource", "before", "after"),
+    {
+        "fewer than 1 % fail": (POLICY, [calls(1000)], mix(1000, 0.005, 403)),
+        "fewer than ten fail": (POLICY, [calls(1)], mix(1, 0.15, 403)),
+        "the change cannot cause them": (POLICY, [calls(10)], mix(10, 0.5, 404)),
+        "the total does not rise": (POLICY, [calls(10), calls(3, 400)], [calls(10), calls(3, 403)]),
+    },
+)
+def test_new_failures_below_the_first_rule_neither_break_nor_pass(resource, before, after):
+    streams = Streams().run(60, *before)
+    change = streams.change(resources=(resource,))
+    assert outcome(streams.run(40, *after), change) is UnknownCause.FAILURES
+
+
+@pytest.mark.parametrize(("rate", "seeds"), [(10, 20), (1000, 2)])
+def test_harmless_changes_pass_beside_scanners_errors_slow_calls_and_an_idle_service(rate, seeds):
+    noise = (calls(2, 404), calls(1, 403), calls(3, 404, UNKNOWN_HOST), calls(1, SLOW))
+    usual, verdicts = (*mix(rate, 0.02, 503), *noise), []
+    for seed in range(seeds):
+        streams = Streams(seed).run(60, *usual)
+        change = streams.change(WEB, CART, resources=(ROUTE,))
+        verdicts.append(streams.run(120, *usual).judge(change).verdict)
+        assert streams.opened == {}
+    assert Verdict.BROKEN not in verdicts
+    assert verdicts.count(Verdict.PASSED) >= 0.9 * seeds
+
+
+def test_a_shutdown_of_some_callers_excuses_no_later_change():
+    streams = Streams().run(60, calls(0.5), calls(10, cluster="us"))
+    streams.change(intended=True)
+    assert named(streams.run(300, calls(0.5, 403), calls(10, cluster="us"))) == []
+    assert services_shut_down(streams.world, streams.plan, streams.changes) == []
+    change = streams.change(undo_state=UndoState.WATCHING)
+    (incident,) = streams.run(15, calls(0.5, 403), calls(10, 403, cluster="us")).incidents
+    assert incident.next_step == "Undo it with `gtm rollback 2`."
+    assert advance(streams.world, streams.plan, change, streams.changes).state is UndoState.UNDONE
+
+
+def test_a_partial_failure_counts_against_the_change_that_it_follows():
+    streams = Streams().run(60, calls(10))
+    harmless = streams.change()
+    culprit = streams.run(30, calls(10)).change()
+    later = streams.run(30, *mix(10, 0.1, 403)).change()
+    streams.run(30, *mix(10, 0.1, 403))
+    assert [outcome(streams, each) is Verdict.BROKEN for each in (harmless, culprit, later)] == [
+        False,
+        True,
+        False,
+    ]
+    assert streams.judge(culprit).other_suspects == ()
+
+
+@rows(
+    ("scope", "text"),
+    {
+        "a static record": (ChangeScope(unmeasured=("the static records",)), "measure the static records"),
+        "an idle service loses a name": (ChangeScope(losing=(CART,)), "the idle service shop/cart"),
+    },
+)
+def test_a_change_does_not_pass_with_an_unmeasured_part(scope, text):
+    streams = Streams().run(30, calls(10))
+    change = streams.change(WEB, CART, scope=scope)
+    assert outcome(streams.run(30, calls(10)), change) is UnknownCause.UNMEASURED
+    assert text in streams.judge(change).detail
+
+
+def test_a_name_that_clients_miss_breaks_only_the_change_that_removed_it():
+    streams, host = Streams().run(30, calls(10)), "web.example.com"
+    removal, other = streams.change(scope=ChangeScope(lost_names=(host,))), streams.change()
+    node = WitnessHeartbeat(instance="dns", sequence=1, removed_names={host: 9})
+    streams.edit_world = lambda world: world.evolve(heartbeats=world.heartbeats.set("dns", node))
+    streams.run(30, calls(10))
+    assert (outcome(streams, removal), outcome(streams, other)) == (Verdict.BROKEN, Verdict.PASSED)
+
+
+@pytest.mark.parametrize(("after_s", "is_broken"), [(-1, False), (0, True), (30, True), (31, False)])
+def test_a_name_that_loses_its_last_healthy_address_within_30_s(after_s, is_broken):
+    streams = Streams().run(30)
+    change = streams.change(resources=(SERVICE,), scope=ChangeScope(reconfigured=(WEB,)))
+    web = streams.plan.services[WEB]
+    clusters = {"us": msgspec.structs.replace(web.clusters["us"], healthy=0)}
+    web = msgspec.structs.replace(web, hosts=("web.example.com",), clusters=clusters)
+    streams.plan = msgspec.structs.replace(streams.plan, services={WEB: web})
+    ledger = ServiceLedger(out={"us/public": OutOfRotation(at=30 + after_s, reason="unhealthy")})
+    streams.world = streams.world.evolve(service_ledgers=Map({ServiceKey.parse(WEB): ledger}))
+    assert outcome(streams, change) is (Verdict.BROKEN if is_broken else UnknownCause.FAILURES)
+
+
+@rows(
+    ("counts", "own", "expected"),
+    {
+        "its successes prove too little": ({"successes": 300}, calls(1), UnknownCause.UNMEASURED),
+        "its outage counts": ({"failures": 300, "is_failing": True}, calls(1, 403), Verdict.BROKEN),
+        "the others' failures count": ({"successes": 300}, calls(1, 403), Verdict.BROKEN),
+    },
+)
+def test_beside_an_agent_of_the_minimum_version(counts, own, expected):
+    streams = Streams().run(60, calls(1))
+    change = streams.change()
+    sample = ResponseSample(service=WEB, window_s=30, usual_per_s=10, status=403, changes=(1,), **counts)
+    streams.edit_world = lambda world: world.evolve(
+        signal_reports=world.signal_reports.set(
+            "us", Map({RESPONSES_SHARD: SignalReport(responses=(sample,))})
+        ),
+        gateways=Map({name: Map({"gw": GatewayStatus(connected=True)}) for name in ("eu", "us")}),
     )
+    assert outcome(streams.run(40, own), change) is expected
+    assert expected is Verdict.BROKEN or streams.judge(change).detail.endswith("the gateways of us")
 
 
-def failing(successes=0, failures=100, **fields):
-    return sample(successes, failures, is_failing=True, **fields)
-
-
-def world_with(samples, **fields):
-    """The first sample comes from the callers in eu, and the second from those in us."""
-    reports = {
-        cluster: Map({RESPONSES_SHARD: SignalReport(responses=(each,))})
-        for cluster, each in zip(("eu", "us"), samples, strict=False)
-    }
-    return WORLD.evolve(signal_reports=Map(reports), **fields)
-
-
-def decide(samples, plan=PLAN, **fields):
-    """Return the verdict, or the cause if it is unknown."""
-    verdict = change_verdict(world_with(samples, **fields), plan, CHANGE)
-    return verdict.cause or verdict.verdict
-
-
-def loads(cluster, *rates, service=WEB):
-    each = (ServiceLoad(service=service, source="clients", requests_per_second=rate) for rate in rates)
-    return {"loads": Map({cluster: Map({"0": LoadReport(loads=tuple(each))})})}
-
-
-@rows(
-    ("samples", "expected"),
-    {
-        "20 calls succeed": ([sample(20, usual=20)], PASSED),
-        "19 calls are too few": ([sample(19, usual=19)], QUIET),
-        "9 s are long enough": ([sample(window_s=9)], PASSED),
-        "one report is too short": ([sample(window_s=5)], QUIET),
-        "a tenth of the calls fails": ([sample(90, 10)], PASSED),
-        "more than a tenth fails": ([sample(89, 11)], PARTIAL),
-        "new callers fail": ([sample(100, 500)], PASSED),
-        "growth elsewhere does not cancel failures": ([sample(50, 50), sample(200)], PARTIAL),
-        "half of the calls remain": ([sample(50)], PASSED),
-        "less than half remains": ([sample(49)], LOST_TRAFFIC),
-        "40 usual calls have stopped": ([sample(0, usual=40)], LOST_TRAFFIC),
-        "39 usual calls are too few to miss": ([sample(0, usual=39)], QUIET),
-        "half of the calls remain in one report": ([sample(50, window_s=5)], QUIET),
-        "an agent has not seen the change": ([sample(), sample(changes=(4,))], NOT_COUNTED),
-    },
-)
-def test_a_change_passes_only_on_enough_successes(samples, expected):
-    assert decide(samples) is expected
-
-
-@rows(
-    ("samples", "expected"),
-    {
-        "all calls fail": ([failing()], BROKEN),
-        "20 calls fail in 9 s": ([failing(0, 20, window_s=9)], BROKEN),
-        "19 calls are too few": ([failing(0, 19)], PARTIAL),
-        "a tenth still succeeds": ([failing(10, 90)], BROKEN),
-        "more than a tenth still succeeds": ([failing(11, 89)], PARTIAL),
-        "another cluster's callers succeed": ([failing(), sample()], PARTIAL),
-        "the failures began before any change": ([failing(changes=())], EARLIER),
-        "the failures began after an earlier change": ([failing(changes=(4,))], EARLIER),
-        "the failures began after a later change": ([failing(changes=(6,))], LATER),
-        "one cluster's callers failed before": ([failing(), failing(changes=())], EARLIER),
-        "only one agent still lists the change beside a later one": (
-            [failing(changes=(5, 6)), failing(changes=(6,))],
-            LATER,
-        ),
-        "no call succeeded before": ([failing(usual=0)], EARLIER),
-        "the shutdown is deliberate": ([failing(is_intended=True)], UnknownCause.INTENDED),
-        "calls succeeded until a later change": ([failing(changes=(5, 6), survived_change=5)], LATER),
-        "calls succeeded for a while, and nothing else changed": ([failing(survived_change=5)], BROKEN),
-        "calls succeeded only after an earlier change": (
-            [failing(changes=(4, 5, 6), survived_change=4)],
-            BROKEN,
-        ),
-    },
-)
-def test_a_change_is_blamed_only_for_an_outage_that_follows_it(samples, expected):
-    assert decide(samples) is expected
-
-
-REMOVED_NAME = WitnessHeartbeat(instance="dns", sequence=1, removed_names={"web.example.com": 9})
-ASKS_FOR_REMOVED_NAME = {"heartbeats": WORLD.heartbeats.set("dns", REMOVED_NAME)}
-OLD_GATEWAY = {"gateways": Map({"us": Map({"gw": GatewayStatus(connected=True)})})}
-SERVED_CALLS = {"signals": Map({WEB_KEY: Map({"us": Signal(attempts=600, window_s=60.0)})})}
-
-
-@rows(
-    ("samples", "state", "expected"),
-    {
-        "a tenth as many calls is not counted": ([sample()], loads("us", 1), PASSED),
-        "more calls are not counted": ([sample()], loads("us", 0.6, 0.6), NOT_COUNTED),
-        "the load is that of the sample": ([sample()], loads("eu", 10), PASSED),
-        "the load is another service's": ([sample()], loads("us", 10, service=CART), PASSED),
-        "the load is a deleted cluster's": ([sample()], loads("gone", 10), PASSED),
-        "uncounted calls may succeed": ([failing()], loads("us", 10), PARTIAL),
-        "endpoints get calls that no agent counts": ([], SERVED_CALLS, NOT_COUNTED),
-        "a gateway cannot count": ([sample()], OLD_GATEWAY, NOT_COUNTED),
-        "a gateway cannot count, and the others are quiet": ([], OLD_GATEWAY, NOT_COUNTED),
-        "a gateway cannot count, and the others fail": ([failing()], OLD_GATEWAY, BROKEN),
-        "clients ask for a removed name": ([sample()], ASKS_FOR_REMOVED_NAME, UnknownCause.NAME_REMOVED),
-    },
-)
-def test_a_change_does_not_pass_while_callers_may_fail_unseen(samples, state, expected):
-    assert decide(samples, **state) is expected
-
-
-WITHOUT_ENDPOINTS, _ = compute_plan(worlds.world(healthy={"eu": 0, "us": 0}))
-WITH_ONE_CLUSTER, _ = compute_plan(worlds.world(healthy={"eu": 0, "us": 10}))
-SURVIVED = failing(survived_change=5)
-
-
-def with_lost_cluster(plan):
-    lost = msgspec.structs.replace(plan.clusters["us"], liveness=Liveness.LOST)
-    return msgspec.structs.replace(plan, clusters={**plan.clusters, "us": lost})
-
-
-@rows(
-    ("samples", "plan", "expected"),
-    {
-        "the endpoints fail later": ([SURVIVED], WITHOUT_ENDPOINTS, UnknownCause.SERVICE_DOWN),
-        "the endpoints fail at once": ([failing()], WITHOUT_ENDPOINTS, BROKEN),
-        "the endpoints fail, but no call has yet": ([sample()], WITHOUT_ENDPOINTS, PASSED),
-        "one cluster keeps its endpoints": ([SURVIVED], WITH_ONE_CLUSTER, BROKEN),
-        "the change deleted the service": ([SURVIVED], msgspec.structs.replace(PLAN, services={}), BROKEN),
-        "a cluster is lost": ([failing()], with_lost_cluster(PLAN), UnknownCause.LOST_CLUSTER),
-        "a lost cluster had the last endpoints": (
-            [SURVIVED],
-            with_lost_cluster(WITHOUT_ENDPOINTS),
-            UnknownCause.LOST_CLUSTER,
-        ),
-    },
-)
-def test_a_change_is_not_blamed_for_a_later_loss_of_endpoints(samples, plan, expected):
-    assert decide(samples, plan) is expected
-
-
-@rows(
-    ("switchover", "expected"),
-    {"it is in progress": (object(), UnknownCause.SWITCHOVER), "it has finished": (None, BROKEN)},
-)
-def test_a_change_is_not_blamed_for_a_switchover(switchover, expected):
-    record = ActiveRecord(cluster="us", change_id="1", switchover=switchover)
-    assert decide([failing()], active=Map({WEB_KEY: record})) is expected
-
-
-def test_an_unknown_verdict_gives_its_reason():
-    assert change_verdict(WORLD, PLAN, CHANGE).reason == "there is too little traffic"
-
-
-@rows(
-    ("samples", "expected", "services"),
-    {
-        "both services pass": ([sample(), sample(service=CART)], PASSED, (CART, WEB)),
-        "one is broken": ([sample(), failing(service=CART)], BROKEN, (CART,)),
-        "one has more failures": ([sample(), sample(50, 50, service=CART)], PARTIAL, (CART,)),
-        "one is quiet": ([sample(), sample(1, usual=1, service=CART)], PASSED, (WEB,)),
-        "both are quiet": ([sample(1, usual=1, service=CART)], QUIET, (CART, WEB)),
-        "an unaffected service fails": ([sample(), failing(service="shop/other")], PASSED, (WEB,)),
-    },
-)
-def test_the_worst_service_decides(samples, expected, services):
-    verdict = change_verdict(world_with(samples), PLAN, CHANGE)
-    assert (verdict.cause or verdict.verdict, verdict.services) == (expected, services)
-
-
-@rows(
-    ("samples", "plan", "expected"),
-    {
-        "calls succeed after the undo": ([sample(changes=(5, 6))], PLAN, PASSED),
-        "the callers have left": ([], PLAN, QUIET),
-        "calls still fail": ([failing()], PLAN, BROKEN),
-        "calls fail while a cluster is lost": (
-            [failing()],
-            with_lost_cluster(PLAN),
-            UnknownCause.LOST_CLUSTER,
-        ),
-    },
-)
-def test_clients_have_recovered_only_if_their_calls_succeed(samples, plan, expected):
-    verdict = recovery_verdict(world_with(samples), plan, 6, [WEB])
-    assert (verdict.cause or verdict.verdict) is expected
+def test_a_new_service_that_fails_has_broken_no_call():
+    streams = Streams().run(30, calls(4, 404, UNKNOWN_HOST))
+    change = streams.change(resources=(SERVICE,))
+    streams.run(30, calls(4, 403))
+    assert outcome(streams, replace(change, scope=ChangeScope(created=(WEB,)))) is UnknownCause.FAILURES

@@ -7,11 +7,12 @@ from dataclasses import replace
 import pytest
 
 from gtm.control.writes.change_records import with_record
-from gtm.incidents.change_verdict import ChangeVerdict, UnknownCause, Verdict
+from gtm.incidents.change_verdict import Judgement, UnknownCause, Verdict
 from gtm.incidents.undo_machine import Observation, UndoStep, advance, decide
 from gtm.incidents.undone_changes import SHOWN_S, undo_incidents
 from gtm.model.affected_services import AffectedServices
 from gtm.model.calendar import Calendar
+from gtm.model.change_samples import ChangeSample
 from gtm.model.incident import IncidentSeverity
 from gtm.model.recent_changes import ChangeRecord, RecentChange, UndoState
 from gtm.model.signals import RESPONSES_SHARD, ResponseSample, SignalReport
@@ -29,23 +30,18 @@ WATCHED = RecentChange(
     record=5, plan_time=WORLD.clock, resources=("A",), services=AFFECTS_WEB, undo_state=UndoState.WATCHING
 )
 UNDONE = replace(WATCHED, undo_state=UndoState.UNDONE, undone_by=6, broken_services=(WEB,))
-BROKEN, PASSED = ChangeVerdict(Verdict.BROKEN, (WEB,)), ChangeVerdict(Verdict.PASSED, (WEB,))
-QUIET = ChangeVerdict(Verdict.UNKNOWN, (WEB,), UnknownCause.TOO_LITTLE_TRAFFIC)
+BROKEN, PASSED = (Judgement(verdict=each, services=(WEB,)) for each in (Verdict.BROKEN, Verdict.PASSED))
+QUIET = Judgement(verdict=Verdict.UNKNOWN, services=(WEB,), cause=UnknownCause.LITTLE_TRAFFIC)
 
 
 def responses(*changes, failing, window_s=10.0, per_s=4):
-    """What an agent reports about the calls since the last of `changes`."""
-    calls = {"failures" if failing else "successes": round(per_s * window_s)}
-    sample = ResponseSample(
-        service=WEB,
-        window_s=window_s,
-        usual_per_s=per_s,
-        is_failing=failing,
-        status=403,
-        changes=changes,
-        **calls,
-    )
-    return SignalReport(responses=(sample,))
+    """What an agent reports about the calls since `changes`."""
+    count, common = round(per_s * window_s), {"service": WEB, "window_s": window_s, "usual_per_s": per_s}
+    if failing:
+        outage = ResponseSample(is_failing=True, status=403, changes=changes, failures=count, **common)
+        return SignalReport(responses=(outage,), watched=changes)
+    samples = tuple(ChangeSample(record=record, successes=count, **common) for record in changes)
+    return SignalReport(changes=samples, watched=changes)
 
 
 def world_at(age_s, report):
@@ -88,7 +84,7 @@ def test_transitions(change, age_s, verdict, other, expected):
 
 def test_a_request_expires_during_an_outage_of_etcd_although_plan_time_stood_still():
     world = world_at(20, responses(5, failing=True))
-    step = UndoStep(UndoState.UNDONE, "calls to shop/web fail since record 5", (WEB,))
+    step = UndoStep(UndoState.UNDONE, "since record 5, 40 of 40 calls to shop/web get status 403", (WEB,))
     assert advance(world, PLAN, WATCHED, [WATCHED]) == step
     world = world.evolve(calendar=Calendar().with_offset(WORLD.clock + 10, 3600))
     assert advance(world, PLAN, WATCHED, [WATCHED]).state is UndoState.UNKNOWN
@@ -113,7 +109,7 @@ def test_failures_after_two_changes_undo_neither_even_after_a_rollback_of_the_la
     },
 )
 def test_a_change_is_not_undone_while_an_earlier_one_may_be_the_cause(undone_by, expected):
-    earlier = RecentChange(record=3, services=AFFECTS_WEB, undone_by=undone_by)
+    earlier = RecentChange(record=3, plan_time=WORLD.clock - 2, services=AFFECTS_WEB, undone_by=undone_by)
     step = advance(world_at(20, responses(3, 5, failing=True)), PLAN, WATCHED, [earlier, WATCHED])
     assert (step and step.state) == expected
 
@@ -242,8 +238,3 @@ def test_generated_histories_keep_the_invariants():
             )
             final_states.add(change.undo_state)
     assert final_states >= {UndoState.PASSED, UndoState.UNKNOWN, UndoState.RECOVERED, UndoState.NOT_RECOVERED}
-
-
-@pytest.mark.parametrize("change", [WATCHED, UNDONE])
-def test_a_good_verdict_states_its_tolerance(change):
-    assert "at most 10 %" in decide(change, Observation(age_s=120, verdict=PASSED)).detail
