@@ -206,9 +206,7 @@ def broken_changes(
     world: World, plan: RoutingPlan, changes: Sequence[RecentChange]
 ) -> Iterator[tuple[RecentChange, Judgement]]:
     """Yield the changes whose calls fail now, newest first. Failures can outlast the recent `changes`."""
-    is_intended = {each.record: each.is_intended for _, each in change_samples(world) if each.is_failing}
-    for sample in (each for samples in failing_callers(world).values() for each in samples.values()):
-        is_intended = dict.fromkeys(sample.changes, sample.is_intended) | is_intended
+    is_intended = _failing_records(world)
     known = {change.record: change for change in changes}
     for record in sorted(is_intended, reverse=True):
         change = known.get(record) or RecentChange(record=record, intended=is_intended[record])
@@ -216,28 +214,41 @@ def broken_changes(
             yield change, judge(world, plan, change, changes)
 
 
+def _failing_records(world: World) -> dict[int, bool]:
+    """Return the changes after which calls fail, and whether each is a deliberate shutdown."""
+    records = {each.record: each.is_intended for _, each in change_samples(world) if each.is_failing}
+    for sample in (each for samples in failing_callers(world).values() for each in samples.values()):
+        records = dict.fromkeys(sample.changes, sample.is_intended) | records
+    return records
+
+
 def is_outage(world: World, service: ServiceName, failing: Mapping[ClusterName, ResponseSample]) -> bool:
     """Return whether these failures replace the service's successes. Other clusters' calls all succeed."""
     if sum(sample.expected for sample in failing.values() if sample.window_s >= SETTLE_S) < 2 * MIN_CALLS:
         return False
     lost_per_s = sum((sample.expected - sample.successes) / sample.window_s for sample in failing.values())
-    successes_per_s = sum(sample.successes / sample.window_s for sample in failing.values()) + sum(
+    successes_per_s = sum(sample.successes / sample.window_s for sample in failing.values())
+    successes_per_s += _load_elsewhere(world, service, failing)
+    return successes_per_s <= OUTAGE_RATIO * (successes_per_s + lost_per_s)
+
+
+def _load_elsewhere(world: World, service: ServiceName, clusters: Collection[ClusterName]) -> float:
+    """Return the requests per second that the callers in the other clusters offer."""
+    return sum(
         load.requests_per_second
         for cluster, shards in world.loads.items()
-        if cluster not in failing and world.has_member_agent(cluster)
+        if cluster not in clusters and world.has_member_agent(cluster)
         for report in shards.values()
         for load in report.loads
         if load.service == service
     )
-    return successes_per_s <= OUTAGE_RATIO * (successes_per_s + lost_per_s)
 
 
 def _harms(world: World, plan: RoutingPlan, change: RecentChange) -> list[Harm]:
     found = [*_outages(world, plan, change)]
     for calls in _calls_since(world, change):
         if calls.service != SHARED_HOSTS and calls.service not in change.scope.created:
-            is_disturbed = _disturbance(world, plan, calls.service) is not None
-            found += _gateway_failures(change, calls, is_disturbed=is_disturbed)
+            found += _gateway_failures(world, plan, change, calls)
     return [*found, *_lost_names(world, plan, change)]
 
 
@@ -255,8 +266,9 @@ def _possible_outcomes(change: RecentChange) -> frozenset[Outcome]:
     return frozenset().union(*(_OUTCOMES_BY_KIND.get(kind, _CONFIGURED | _IN_TRANSIT) for kind in kinds))
 
 
-def _gateway_failures(change: RecentChange, calls: _Calls, *, is_disturbed: bool) -> Iterator[Harm]:
+def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, calls: _Calls) -> Iterator[Harm]:
     """Apply the first rule."""
+    is_disturbed = _disturbance(world, plan, calls.service) is not None
     possible = _possible_outcomes(change) - (_IN_TRANSIT if is_disturbed else frozenset())
 
     def is_blamed(each: OutcomeCount) -> bool:
@@ -273,12 +285,16 @@ def _gateway_failures(change: RecentChange, calls: _Calls, *, is_disturbed: bool
     rise = sum(each.count - each.expected for _, each in blamed)
     blamed = [(name, each) for name, each in blamed if is_blamed(each)]
     count = sum(each.new for _, each in blamed)
-    is_ongoing = any(each.is_ongoing for _, each in blamed)
-    if is_ongoing and count >= max(MIN_CALLS, _MIN_SHARE * calls.total) and 2 * rise >= count:
+    if count < MIN_CALLS or 2 * rise < count or not any(each.is_ongoing for _, each in blamed):
+        return
+    # After the watch, only the clusters with failures have a sample.
+    elsewhere_per_s = 0.0 if calls.is_tcp else _load_elsewhere(world, calls.service, calls.samples)
+    total = calls.total + elsewhere_per_s * max(sample.window_s for sample in calls.samples.values())
+    if count >= _MIN_SHARE * total:
         yield Harm(
             service=calls.service,
             text=calls.describe(count, max((each for _, each in blamed), key=lambda each: each.new)),
-            share=count / calls.total,
+            share=count / total,
             clusters=tuple(sorted({name for name, _ in blamed})),
             outcomes=frozenset(each.outcome for _, each in blamed),
         )
@@ -325,14 +341,15 @@ def _other_suspects(
     changes: Sequence[RecentChange],
     own: Sequence[Harm],
 ) -> Iterator[int]:
-    """A change is no suspect of failures that its baseline has, so only one that is close in time can be."""
+    """The gateways' own failures are another change's too only if no baseline lies between the two."""
     if any(not harm.clusters for harm in own):
         return  # No other change has taken these names.
+    sampled = _failing_records(world).keys()
     for other in sorted(changes, key=lambda each: -each.record):
         is_close = abs(other.plan_time - change.plan_time) < 2 * SETTLE_S
         was_in_effect = not 0 < other.undone_by < change.record
-        if is_close and was_in_effect and other.record != change.record and not other.undoes:
-            theirs = _harms(world, plan, other)
+        if was_in_effect and other.record in sampled - {change.record} and not other.undoes:
+            theirs = [each for each in _harms(world, plan, other) if is_close or not each.outcomes]
             if all(any(map(harm.is_like, theirs)) for harm in own):
                 yield other.record
 

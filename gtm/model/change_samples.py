@@ -55,12 +55,12 @@ class OutcomeCount(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     usual_per_s: float = 0.0
     """The baseline's mean. For slow calls, it counts those that exceed half of the time."""
     peak_per_s: float = 0.0
-    """The highest rate of a report in the baseline."""
+    """The highest rate that the baseline explains in one report."""
     count: RequestCount = 0
     expected: float = 0.0
     """The part of `count` that the baseline predicts."""
     new: float = 0.0
-    """The calls beyond the baseline in the unusual reports."""
+    """The calls beyond the baseline's peak, in the unusual reports."""
     reports: int = 0
     """The number of unusual reports."""
     began_s: float = 0.0

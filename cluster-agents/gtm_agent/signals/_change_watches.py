@@ -174,7 +174,7 @@ def _start(change: SeenChange, series: _Series, history: Sequence[_Interval]) ->
             outcome=outcome,
             status=2 * status if outcome == Outcome.SLOW else status,
             usual_per_s=round(count / baseline_s, 3),
-            peak_per_s=round(max(each.counts[outcome, status] / each.duration_s for each in baseline), 3),
+            peak_per_s=round(_peak_per_s(baseline, (outcome, status)), 3),
         )
         for (outcome, status), count in total.items()
         if outcome
@@ -190,6 +190,17 @@ def _start(change: SeenChange, series: _Series, history: Sequence[_Interval]) ->
     )
 
 
+def _peak_per_s(baseline: Sequence[_Interval], kind: _Kind) -> float:
+    """Failures that began just before the change have had few reports in which to show their peak."""
+    latest = sum(each.counts[kind] for each in baseline[-2:]) / len(baseline[-2:])
+    highest = max(each.counts[kind] / each.duration_s for each in baseline)
+    return max(highest, _with_noise(latest) / baseline[-1].duration_s)
+
+
+def _with_noise(count: float) -> float:
+    return count + NOISE_DEVIATIONS * math.sqrt(count)
+
+
 def _advance(sample: ChangeSample, interval: _Interval, newest: int, *, is_open: bool) -> ChangeSample:
     """Add an interval. After the watch, only the failures that are ongoing can continue."""
     outcomes = {(each.outcome, each.status): each for each in sample.outcomes}
@@ -201,12 +212,12 @@ def _advance(sample: ChangeSample, interval: _Interval, newest: int, *, is_open:
     window_s = sample.window_s + interval.duration_s
     for kind, each in outcomes.items():
         count, expected = interval.counts[kind], each.usual_per_s * scaled_s
-        limit = max(each.peak_per_s * scaled_s, expected + NOISE_DEVIATIONS * math.sqrt(expected))
+        limit = max(each.peak_per_s * scaled_s, _with_noise(expected))
         counted = replace(each, count=each.count + count, expected=round(each.expected + expected, 2))
         if count > round(limit) and (is_open or each.is_ongoing):
             if not each.reports:
                 counted = replace(counted, began_s=sample.window_s, began_after=newest)
-            new = round(each.new + count - expected, 2)
+            new = round(each.new + count - max(expected, each.peak_per_s * scaled_s), 2)
             counted = replace(counted, new=new, reports=each.reports + 1, quiet_s=0.0, is_ongoing=True)
         elif each.is_ongoing:
             quiet_s = round(each.quiet_s + interval.duration_s, 2)

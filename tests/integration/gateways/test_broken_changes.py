@@ -53,6 +53,11 @@ def change_of(record, name, **fields):
     return RecentChange(record=record, author="alice", resources=(name,), services=affected, **fields)
 
 
+def note_changes(feed, changes):
+    for change in changes:
+        feed.note_change(change)
+
+
 async def never_respond(reader, _writer):
     await reader.read()
 
@@ -88,8 +93,7 @@ async def test_each_bad_change_opens_an_incident_that_names_it(tmp_path, pki, se
         await eventually(lambda: all(succeeded[name] >= 80 for name in names), "all services respond")
 
         changes = {name: change_of(record, name) for record, name in enumerate(names, 1)}
-        for change in changes.values():
-            feed.note_change(change)
+        note_changes(feed, changes.values())
         eu.backends["shop/hurried"][0].delay_s = 0.02
         hanging = eu.backends["shop/hanging"][0]
         await hanging.close()
@@ -134,8 +138,7 @@ async def test_each_bad_change_opens_an_incident_that_names_it(tmp_path, pki, se
         undos = [
             change_of(20 + index, name, undoes=changes[name].record) for index, name in enumerate(repaired)
         ]
-        for undo in undos:
-            feed.note_change(undo)
+        note_changes(feed, undos)
 
         async def have_recovered():
             await asyncio.sleep(0.5)

@@ -140,8 +140,8 @@ def test_the_rate_of_denied_calls_omits_a_scanner_that_starts_at_the_same_time()
     streams = Streams().run(60, calls(4))
     streams.change()
     (incident,) = streams.run(100, calls(4, 403), calls(20, 404, UNKNOWN_HOST)).incidents
-    count, status = re.match(r"Since the change, (\d+) of .* get status (\d+)", incident.effect).groups()
-    assert (int(count), status) == (pytest.approx(400, rel=0.2), "403")
+    rate, status = re.match(r"About (\S+) calls/s .* get status (\d+)", incident.effect).groups()
+    assert (float(rate), status) == (pytest.approx(4, rel=0.2), "403")
 
 
 def test_a_deletion_is_found_beside_a_scanner_and_a_denial_beside_allowed_scrapes():

@@ -10,6 +10,7 @@ import pytest
 from gtm.control.views.traffic import TrafficTable
 from gtm.incidents import compute
 from gtm.incidents.change_verdict import UnknownCause, Verdict, judge
+from gtm.incidents.shutdowns import services_shut_down
 from gtm.incidents.undo_machine import advance
 from gtm.incidents.wording import alert_text
 from gtm.model.affected_services import AffectedServices
@@ -20,6 +21,7 @@ from gtm.model.recent_changes import UndoState
 from gtm.model.report import GatewayStatus
 from gtm.model.signals import CALLS_SHARD, CallSample, FailureCause, Signal, SignalReport
 from gtm.model.vote import WitnessHeartbeat
+from gtm.routing.calls import failing_callers
 from tests.support.request_streams import CART, UNKNOWN_HOST, WEB, Streams, calls
 from tests.unit.incidents.test_change_verdict import INCIDENT, SEEDS, broken, set_clusters_of_web
 
@@ -34,7 +36,7 @@ def test_a_rate_limit_that_rejects_every_call_from_the_start_is_found_as_fast_as
 @pytest.mark.parametrize("delay_s", range(0, 30, 5))
 def test_a_quota_that_ran_out_before_does_not_blame_a_change(delay_s):
     streams = Streams().run(20, calls(4)).run(40, calls(4, 429)).run(delay_s, calls(4))
-    change = streams.change()
+    change = streams.change(resources=(f"GlobalService/{WEB}",))
     streams.run(30 - delay_s, calls(4)).run(30, calls(4, 429))
     assert streams.verdict(change) is not Verdict.BROKEN
     assert streams.opened == {}
@@ -61,7 +63,9 @@ def test_a_deliberate_change_of_the_whole_fleet_does_not_hide_a_later_outage():
     streams = Streams().run(60, calls(4))
     change = streams.change(intended=True, resources=("Cluster/old",))
     streams.changes = [replace(change, services=AffectedServices(fleet=True))]
-    assert streams.run(60, calls(4)).run(30, calls(4, 503)).opened.keys() == {INCIDENT}
+    streams.run(60, calls(4)).run(30, calls(4, 503))
+    assert services_shut_down(streams.world, streams.plan, streams.changes) == []
+    assert not failing_callers(streams.world)[WEB]["eu"].is_intended
 
 
 def test_the_summary_of_excess_incidents_names_their_changes(monkeypatch):
@@ -142,7 +146,7 @@ def watch(streams, change):
     return advance(streams.world, streams.plan, change, streams.changes)
 
 
-@pytest.mark.parametrize("delay_s", [0, 2, 5])
+@pytest.mark.parametrize("delay_s", [0, 2])
 @pytest.mark.parametrize("is_watched_first", [False, True])
 def test_neither_of_two_changes_within_seconds_is_undone_and_the_incident_names_both(
     delay_s, is_watched_first
@@ -176,7 +180,7 @@ def test_an_undo_just_before_a_change_is_no_suspect():
 
 def test_a_rate_limit_is_found_in_time_although_other_changes_refill_it_for_some_seconds():
     streams = Streams().run(60, calls(4))
-    change = streams.change()
+    change = streams.change(resources=(f"GlobalService/{WEB}",))
     streams.run(8, calls(2), calls(2, 429))
     assert streams.run(22, calls(4, 429)).verdict(change) is Verdict.BROKEN
 

@@ -1,0 +1,122 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The outcome that a real gateway reports for each way in which a change can fail or delay a call."""
+
+from collections import Counter
+from contextlib import AsyncExitStack
+
+import aiohttp
+import grpc
+import pytest
+
+from gtm.model.change_samples import Outcome
+from tests.integration.gateways.mesh import apply, ask, running_mesh
+from tests.support.envoy import eventually
+from tests.support.failed_calls import report_frequently, skip_without_signals, stall_grpc, stall_http
+from tests.support.gateway_world import route, service_document
+from tests.support.ports import free_port
+from tests.support.tcp_backend import answers
+
+pytestmark = pytest.mark.integration
+
+RULES = {
+    "web": """
+  - {match: [{uri: {exact: /loop}}], redirect: {uri: /loop}}
+  - {match: [{uri: {exact: /missing}}], route: [{destination: {host: web, subset: missing}}]}
+  - match: [{uri: {exact: /slow}}]
+    fault: {delay: {fixedDelay: 600ms, percentage: {value: 100}}}
+    route: [{destination: {host: web}}]
+  - {match: [{uri: {exact: /}}, {uri: {exact: /denied}}], route: [{destination: {host: web}}]}""",
+    "download": " [{route: [{destination: {host: download}}], timeout: 1s}]",
+    "stream": " [{route: [{destination: {host: stream}}], timeout: 1s, match: [{uri: {prefix: /Status}}]}]",
+}
+ROUTES = "".join(
+    f"""---
+apiVersion: networking.istio.io/v1
+kind: VirtualService
+metadata: {{namespace: shop, name: {name}}}
+spec:
+  hosts: [{name}]
+  http:{rules}
+"""
+    for name, rules in RULES.items()
+)
+DENIALS = "".join(
+    f"""---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {{namespace: shop, name: {name}}}
+spec:
+  selector: {{matchLabels: {{app: {name}}}}}
+  action: DENY
+  rules: [{{to: [{{operation: {{paths: [/denied]}}}}]}}]
+"""
+    for name in ("web", "closed")
+)
+
+
+def total(site, field):
+    return sum((Counter(getattr(load, field)) for load in site.loads), Counter())
+
+
+async def test_a_gateway_tells_its_own_failures_from_a_callers_cancellation(
+    tmp_path, pki, session, monkeypatch
+):
+    report_frequently(monkeypatch)
+    ports = {name: free_port("127.0.61.1") for name in ("open", "closed")}
+    services = (
+        *(service_document(f"shop/{name}", request=None) for name in ("web", "download", "left")),
+        service_document("shop/stream", protocol="GRPC", request=None),
+        *(service_document(f"shop/{name}", protocol="TCP", port=port) for name, port in ports.items()),
+    )
+    routes = {str(each.service): (route("eu", {"eu": 100}),) for each in services}
+    async with (
+        running_mesh(tmp_path, pki, ["eu"], services, routes, backends=1) as mesh,
+        AsyncExitStack() as stack,
+    ):
+        eu = mesh.sites["eu"]
+        skip_without_signals(eu)
+        for name in ("download", "left"):
+            await stall_http(eu.backends[f"shop/{name}"][0], stack)
+        await stall_grpc(eu.backends["shop/stream"][0], stack, stalls=True)
+        await apply(mesh, ROUTES + DENIALS)
+        address = f"{eu.address}:{eu.ports['egress']}"
+
+        def get(name, path="/"):
+            headers = {"host": f"{name}.shop.global"}
+            return session.get(f"http://{address}{path}", headers=headers, allow_redirects=False)
+
+        async with get("left") as response:
+            response.close()
+        async with get("web", "/loop") as response:
+            assert response.status == 301
+        for path, status in {
+            "/": 200,
+            "/slow": 200,
+            "/denied": 403,
+            "/omitted": 404,
+            "/missing": 503,
+        }.items():
+            assert (await ask(session, eu, path=path))[0] == status
+        async with get("download") as response:
+            with pytest.raises(aiohttp.ClientPayloadError):
+                await response.read()
+        options = [("grpc.default_authority", "stream.shop.global")]
+        async with grpc.aio.insecure_channel(address, options=options) as channel:
+            for method in ("/Status/Watch", "/Omitted/Watch"):
+                assert await channel.unary_stream(method)(b"").code() != grpc.StatusCode.OK
+        assert [bool(await answers(eu.address, port)) for port in ports.values()] == [True, False]
+
+        await eventually(lambda: total(eu, "connections").total() >= 2, "the connections are reported")
+        await eventually(lambda: total(eu, "failed_responses").total() >= 7, "the failures are reported")
+        await eventually(lambda: total(eu, "slow_calls")["shop/web", 512], "the slow call is reported")
+        assert total(eu, "connections") == {("shop/open", ""): 1, ("shop/closed", Outcome.DENIED): 1}
+        assert {(each.host_service, each.outcome, each.status) for each in total(eu, "failed_responses")} == {
+            ("shop/web", Outcome.REDIRECTED, 301),
+            ("shop/web", Outcome.DENIED, 403),
+            ("shop/web", Outcome.REJECTED, 404),
+            ("shop/web", Outcome.REJECTED, 503),
+            ("shop/download", Outcome.CUT, 200),
+            ("shop/stream", Outcome.CUT, 200),
+            ("shop/stream", Outcome.REJECTED, 404),
+        }
+        assert mesh.refusals == []
