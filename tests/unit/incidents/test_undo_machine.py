@@ -14,7 +14,7 @@ from gtm.model.affected_services import AffectedServices
 from gtm.model.calendar import Calendar
 from gtm.model.change_samples import ChangeSample
 from gtm.model.incident import IncidentSeverity
-from gtm.model.recent_changes import ChangeRecord, RecentChange, UndoState
+from gtm.model.recent_changes import ChangeRecord, ChangeScope, RecentChange, UndoState
 from gtm.model.signals import RESPONSES_SHARD, ResponseSample, SignalReport
 from gtm.routing.compute import compute_plan
 from gtm.store import keys
@@ -175,7 +175,9 @@ class History:
 
     def append(self, **fields):
         self.records += 1
-        record = ChangeRecord(sequence=self.records, plan_time=WORLD.clock + self.now, **fields)
+        record = ChangeRecord(
+            sequence=self.records, scope=ChangeScope(), plan_time=WORLD.clock + self.now, **fields
+        )
         self.changes = with_record(self.changes, record, self.records)
         self.changed_at = self.now if record.documents else self.changed_at
 
