@@ -101,11 +101,13 @@ class ChangeWatches:
     def add(self, loads: Collection[GatewayLoad], interval_s: float, now_s: float) -> None:
         """Append one interval, with one report from each Envoy."""
         counts = self._count(loads)
-        watched = []
+        watched, recovering = [], set[_Series]()
         for record, watch in list(self._watches.items()):
             age_s = now_s - watch.change.seen_at_s
             if watch.change.undoes and age_s < SETTLE_S:
-                continue  # These reports still have the failures that the undo ends.
+                # These reports still have the failures that the undo ends, so no count or baseline gets them.
+                recovering.update(filter(watch.includes, {*counts, *self._history}))
+                continue
             if is_open := watch.baselines is not None and age_s <= STALE_AFTER_S:
                 watched.append(record)
                 self._add_samples(watch, counts)
@@ -116,7 +118,7 @@ class ChangeWatches:
                     del watch.samples[series]
             if not (is_open or watch.samples):
                 del self._watches[record]
-        for series in counts.keys() | self._history.keys():
+        for series in (counts.keys() | self._history.keys()) - recovering:
             history = self._history.setdefault(series, deque(maxlen=HISTORY_INTERVALS))
             history.append(_Interval(interval_s, counts.get(series, Counter())))
             if not any(each.counts for each in history):

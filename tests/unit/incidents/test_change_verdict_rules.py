@@ -249,3 +249,12 @@ def test_a_new_service_that_fails_has_broken_no_call():
     change = streams.change(resources=(SERVICE,))
     streams.run(30, calls(4, 403))
     assert outcome(streams, replace(change, scope=ChangeScope(created=(WEB,)))) is UnknownCause.FAILURES
+
+
+def test_a_bad_change_that_is_applied_again_after_its_undo_is_broken_again():
+    streams = Streams().run(60, calls(10))
+    first = streams.change()
+    streams.run(33, *mix(10, 0.2, 403)).change(undoes=first.record)
+    again = streams.run(1, *mix(10, 0.2, 403)).run(20, calls(10)).change()
+    judgement = streams.run(20, *mix(10, 0.2, 403)).judge(again)
+    assert (judgement.verdict, judgement.other_suspects) == (Verdict.BROKEN, ())
