@@ -52,7 +52,7 @@ def describe_reach(
     world: World,
     documents: Sequence[Document],
     keys_to_delete: Sequence[DocumentKey],
-    is_watched: bool = False,
+    previewed: ChangeScope | None = None,
 ) -> dict[str, object]:
     """Return the audit fields for the services that a change affects, and the origin of its resources."""
     fields: dict[str, object] = {}
@@ -60,7 +60,7 @@ def describe_reach(
     with log_and_suppress("affected_services_failed"):
         fields["affects"] = affected_services(world, documents, keys_to_delete)
     with log_and_suppress("change_scope_failed"):
-        fields["scope"] = change_scope(world, documents, keys_to_delete, with_preview=is_watched)
+        fields["scope"] = change_scope(world, documents, keys_to_delete, previewed)
     changed = [*documents, *(world.documents[key] for key in keys_to_delete if key in world.documents)]
     if changed and all(SYNC_SOURCE in document.metadata.annotations for document in changed):
         fields["synced"] = True

@@ -2,10 +2,7 @@
 """Finds the parts of a change that the calls through gateways cannot test. Pure."""
 
 from collections.abc import Collection, Iterator, Sequence
-from itertools import islice
 
-from gtm.control.preview.losses import LossKind
-from gtm.control.preview.warnings import preview
 from gtm.control.writes.affected_services import MAX_NAMES
 from gtm.control.writes.proposed_state import changes_behavior
 from gtm.model.document import Document, GlobalService
@@ -13,7 +10,6 @@ from gtm.model.ids import DocumentKey
 from gtm.model.recent_changes import ChangeScope
 from gtm.model.world import World
 
-_STEPS_WITH_LOSSES = 2
 _UNMEASURED_KINDS = {
     "DnsZone": "the static records and other answers of",
     "DnsPublication": "the records of",
@@ -25,10 +21,9 @@ def change_scope(
     world: World,
     documents: Sequence[Document],
     keys_to_delete: Collection[DocumentKey],
-    *,
-    with_preview: bool,
+    previewed: ChangeScope | None = None,
 ) -> ChangeScope:
-    """The preview finds the lost destinations and names. It can take seconds in a large fleet."""
+    """`previewed` has the losses that the preview has found, if it has run."""
     written = [each for each in documents if changes_behavior(world.documents.get(each.key), each)]
     keys = [*(document.key for document in written), *keys_to_delete]
     unmeasured = [f"{_UNMEASURED_KINDS[key.kind]} {key}" for key in keys if key.kind in _UNMEASURED_KINDS]
@@ -37,15 +32,13 @@ def change_scope(
         is_known = service.service in old or service.service in world.services
         (reconfigured if is_known else created).append(str(service.service))
         unmeasured += _unmeasured_parts(old.get(service.service), service)
-    steps = islice(preview(world, written, keys_to_delete), _STEPS_WITH_LOSSES if with_preview else 0)
-    losses = [loss for step in steps for loss in step.losses]
-    names = {host for loss in losses if loss.kind is LossKind.DNS_ANSWERS for host in loss.hosts}
+    previewed = previewed or ChangeScope()
     return ChangeScope(
         created=tuple(created[:MAX_NAMES]),
         reconfigured=tuple(reconfigured[:MAX_NAMES]),
-        losing=tuple(sorted({loss.service for loss in losses} - {""})[:MAX_NAMES]),
-        lost_names=tuple(sorted(names)[:MAX_NAMES]),
-        unmeasured=tuple(unmeasured[:MAX_NAMES]),
+        losing=previewed.losing[:MAX_NAMES],
+        lost_names=previewed.lost_names[:MAX_NAMES],
+        unmeasured=(*previewed.unmeasured, *unmeasured[:MAX_NAMES]),
     )
 
 

@@ -265,9 +265,7 @@ async def write_documents(
     deleted_keys = [keys.document(key) for key in keys_to_delete]
     active = await asyncio.to_thread(_active_records, world, documents_to_write, keys_to_delete, audit_action)
     writes += active.take_excess(world)
-    details = await asyncio.to_thread(
-        describe_reach, world, documents_to_write, keys_to_delete, bool(actor.undo_request)
-    )
+    details = await asyncio.to_thread(describe_reach, world, documents_to_write, keys_to_delete)
     details |= audit_details or {}
     guard_compares, guard_puts = extra_compares_and_puts
     absent = [Compare(put.key, 0) for put in create_only_puts]
