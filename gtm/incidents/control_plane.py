@@ -106,6 +106,9 @@ def process_incidents(world: World, process_facts: LocalProcessHealth) -> Iterat
             or f"See the log of {process_facts.process_name}."
         )
         incident = incident_from_text("process-fault", process_facts.process_name, error, fix)
+        if error.kind is AlertKind.OUTAGE:
+            next_step = f"Correct or delete {error.subject}." if error.subject else fix
+            incident = replace(incident, severity=IncidentSeverity.CRITICAL, next_step=next_step)
         yield replace(incident, subject=error.subject if error.kind is AlertKind.SECONDARY else "")
     for alert in process_facts.forecast_alerts:
         yield incident_from_text("capacity-forecast", "demand", alert, f"See {RUNBOOK}.")

@@ -198,6 +198,7 @@ class ManagerApp(PlanningNode[ManagerSettings]):
                 for error in cluster_errors
             ]
             errors += withheld_assignment_messages(self.world, self._assignments.faults)
+            errors += self._assignments.closures()
         if self._access_file and self._access_file.load_error:
             errors.append(self._access_file.load_error)
         if self._federation:
@@ -353,7 +354,8 @@ class ManagerApp(PlanningNode[ManagerSettings]):
     def _withheld_assignments(self) -> list[str]:
         if not self._assignments:
             return []
-        return sorted(name for name, errors in self._assignments.faults.items() if errors)
+        faults = self._assignments.faults
+        return sorted(name for name, errors in faults.items() if errors or self._planner.error)
 
     def _serving_position(self, snapshot_view: str, agent_position: Position | None) -> Position | None:
         """Return the assignment's store position, or None while it is behind the agent's position."""

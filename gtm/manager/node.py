@@ -51,6 +51,7 @@ from gtm.manager.tasks.timeline import record_timeline
 from gtm.manager.tasks.undo import drive_undo
 from gtm.manager.tracing.changes import make_traces
 from gtm.model.plan import RoutingPlan
+from gtm.model.process_alert import AlertKind, ProcessAlert
 from gtm.model.vote import DroppedDnsAddresses
 from gtm.model.world import World
 from gtm.monitor.witness.loop import WitnessLoop
@@ -72,6 +73,8 @@ if TYPE_CHECKING:
 _log = structlog.get_logger()
 
 NodeSettings = TypeVar("NodeSettings", bound=ManagerSettings | StandaloneSettings)
+
+_MAX_FAILED_PLANS = 20
 
 
 class PlanningNode(ABC, Generic[NodeSettings]):
@@ -196,7 +199,10 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         """Return a message for each current failure to plan, build or publish."""
         errors = self.supervisor.alerts
         if self._planner.error:
-            errors.append(f"planning failed; the last plan stays in effect: {self._planner.error}")
+            text = f"planning failed; the last plan stays in effect: {self._planner.error}"
+            errors.append(ProcessAlert(text, AlertKind.OUTAGE))
+        if (plans := self._planner.cycle.plan_cache) is not None:
+            errors += [ProcessAlert(text, AlertKind.OUTAGE) for text in plans.errors()[:_MAX_FAILED_PLANS]]
         if self._dns:
             errors += self._dns.faults()
         if self._geography:

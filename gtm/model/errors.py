@@ -67,3 +67,21 @@ class GuardRefused(GtmError):
 
 class WireError(GtmError):
     """External input that violates its protocol."""
+
+
+class ErrorTrap:
+    """Suppresses an exception in pure code, which cannot log, and keeps its description in `error`."""
+
+    __slots__ = ("error",)
+
+    def __init__(self) -> None:
+        self.error = ""
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, _type: object, error: BaseException | None, _traceback: object) -> bool:
+        if not isinstance(error, Exception) or isinstance(error, FatalError):
+            return False
+        self.error = f"{type(error).__name__}: {error}"
+        return True

@@ -16,6 +16,8 @@ class AlertKind(StrEnum):
     """The subject is the service."""
     SECONDARY = "secondary"
     """The subject is the address of a failing secondary DNS server."""
+    OUTAGE = "outage"
+    """A plan or a configuration is not in effect. The subject is the invalid resource, if one is known."""
     OTHER = "other"
 
 

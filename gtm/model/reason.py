@@ -62,6 +62,7 @@ class Reason(StrEnum):
     PASSIVE = "passive"
     NO_ACTIVE_CLUSTER = "no-active-cluster"
     SWITCHOVER = "switchover"
+    PLAN_FAILED = "plan-failed"
 
 
 SENTENCES: dict[Reason, str] = {
@@ -115,6 +116,7 @@ SENTENCES: dict[Reason, str] = {
     Reason.ACTIVE_UNCONFIRMED: "{cluster} was active before a takeover or restore, and needs confirmation",
     Reason.FOLLOWS_LEADER: "the gateways of {cluster} forward to whichever cluster has the leader",
     Reason.PASSIVE: "{cluster} is passive, because {active} is the active cluster",
+    Reason.PLAN_FAILED: "gtm failed to plan the service, so it is closed",
     Reason.NO_ACTIVE_CLUSTER: "no cluster is active, so the service is closed",
     Reason.SWITCHOVER: "the service is closed during a switchover to {target} (stage: {stage})",
 }

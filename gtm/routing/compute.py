@@ -1,8 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """The planner's entry point: computes the routing plan and proposed ledger writes from the fleet state.
 
-It is pure and never raises, so every replica computes the same plan from the same state. Services are planned
-one by one. `replan` skips those whose inputs are unchanged, and its result is identical to a full plan.
+It is pure, so every replica computes the same plan from the same state. Services are planned one by one,
+and an exception affects only its service. `replan` skips the services whose inputs are unchanged, and its
+result is identical to a full plan.
 """
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
@@ -16,6 +17,7 @@ from gtm.health.shift_timing import may_be_due
 from gtm.health.withdrawal import UnreachableClustersByWitness, cluster_ledger_writes, unreachable_reports
 from gtm.model.changes import changed_keys
 from gtm.model.document import GlobalService
+from gtm.model.errors import ErrorTrap
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import LedgerWrite
 from gtm.model.override import Override, is_address_or_host_name
@@ -24,6 +26,7 @@ from gtm.model.world import World
 from gtm.policy.costs.cost_matrix import CostChanges
 from gtm.routing._equivalent_services import find_equivalents
 from gtm.routing.eligibility import CandidateClusters, build_candidates
+from gtm.routing.failed_plans import fallback_plan
 from gtm.routing.host_claims import HostClaimIndex, index_host_claims
 from gtm.routing.impairments import needs_review, review_impairments
 from gtm.routing.inputs.cluster_limits import ClusterCeilingKey, exceeds_any_ceiling
@@ -32,9 +35,15 @@ from gtm.routing.inputs.demand import changed_services, next_demand_expiry
 from gtm.routing.inputs.fleet import FleetInputs, changed_clusters, changed_overrides, fleet_inputs_of
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.ledger_updates import is_outdated, orphan_writes, same_write_for, service_write
+from gtm.routing.optimizer.problem import FlowsUnderCeilings
 from gtm.routing.optimizer.shared_limits import solve_under_ceilings
 from gtm.routing.service_planner import build_service_problem, plan_service, service_endpoints_needed
-from gtm.routing.shares.failover_groups import apply_failover_groups, with_group_members
+from gtm.routing.shares.failover_groups import (
+    FailoverGroupKey,
+    apply_failover_groups,
+    group_of,
+    with_group_members,
+)
 from gtm.routing.shares.panic import review_failing_requests
 from gtm.routing.timing.overload import relieve_overload
 
@@ -57,6 +66,8 @@ class PlannedService:
     """The service's unconstrained load against each ceiling."""
     was_solved_under_ceilings: bool = False
     """Whether shared ceilings bind."""
+    error: str = ""
+    """Why the service has a fallback plan, and what that means for traffic. Each cycle plans it again."""
     _digest: str = ""
 
     def digest(self) -> str:
@@ -81,6 +92,10 @@ class PlanCache:
     deferred_services: Sequence[ServiceKey] = ()
     """The services whose plans do not reflect the latest costs or demand yet, longest waiting first."""
     host_claims: HostClaimIndex | None = None
+
+    def errors(self) -> list[str]:
+        """Return a message for each service whose planning failed."""
+        return list(filter(None, (self.planned_services[key].error for key in self.services_to_recheck)))
 
     def digest(self) -> str:
         """Return `plan.digest()`, hashing only the services that were replanned since the last call."""
@@ -206,9 +221,10 @@ def _previous_plans_to_prune(
 
 
 def _is_pending(world: World, key: ServiceKey, planned_service: PlannedService) -> bool:
-    """Return whether a service has a partial plan, an unrecorded write or a timer."""
+    """Return whether a service has a partial or failed plan, an unrecorded write or a timer."""
     if (
         not planned_service.is_complete
+        or planned_service.error
         or planned_service.ledger_write is not None
         or planned_service.plan.next_change_at is not None
     ):
@@ -223,26 +239,72 @@ def _plan_services(
     previous_plans_to_prune: Mapping[ServiceKey, PlannedService],
 ) -> dict[ServiceKey, PlannedService]:
     equivalents = find_equivalents(fleet, keys_to_replan)
-    services = [fleet.service_inputs(key) for key in keys_to_replan if key not in equivalents]
+    services, errors = _isolated_candidates(fleet, filterfalse(equivalents.__contains__, keys_to_replan))
     planned = {}
-    for service, candidates in _with_candidates(services, fleet):
-        previous_result = previous_plans_to_prune.get(service.key)
-        previous = (
-            previous_result.plan
-            if previous_result is not None and previous_result.cluster_names == service.cluster_names
-            else None
-        )
-        result = plan_service(service, candidates, fleet, previous)
-        impaired = review_impairments(service, candidates, fleet, result.plan) if result.is_complete else None
-        write = service_write(fleet.world, service, candidates, result.shares_to_record, impaired)
-        planned[service.key] = PlannedService(
-            cluster_names=service.cluster_names,
-            plan=result.plan,
-            ledger_write=write,
-            is_complete=result.is_complete,
-            unconstrained_load_by_ceiling=result.usage_by_ceiling,
-        )
-    return planned | {key: _copy_for(fleet, key, planned[first]) for key, first in equivalents.items()}
+    for service, candidates in services:
+        previous = previous_plans_to_prune.get(service.key)
+        if previous is not None and previous.cluster_names == service.cluster_names:
+            with ErrorTrap():  # Only the full plan decides whether the service fails.
+                planned[service.key] = pruned = _plan_one(fleet, service, candidates, previous.plan)
+                pruned.error = "" if pruned.is_complete else previous.error
+                continue
+        with ErrorTrap() as trap:
+            planned[service.key] = _plan_one(fleet, service, candidates, None)
+        if trap.error:
+            errors[service.key] = trap.error
+    planned |= {key: _failed(fleet, key, error) for key, error in errors.items()}
+    for key, first in equivalents.items():
+        if planned[first].error:
+            planned |= _plan_services(fleet, [key], {})
+        else:
+            planned[key] = _copy_for(fleet, key, planned[first])
+    return planned
+
+
+def _isolated_candidates(
+    fleet: FleetInputs, keys: Iterable[ServiceKey]
+) -> tuple[list[tuple[ServiceInputs, CandidateClusters]], dict[ServiceKey, str]]:
+    """Return the services with their candidates, and the errors of those that have none."""
+    services, errors = [], {}
+    groups: dict[FailoverGroupKey, list[tuple[ServiceInputs, CandidateClusters]]] = {}
+    for key in keys:
+        with ErrorTrap() as trap:
+            service = fleet.service_inputs(key)
+            member = service, build_candidates(service)
+            group = group_of(key, fleet.services[key])
+            (services if group is None else groups.setdefault(group, [])).append(member)
+        if trap.error:
+            errors[key] = trap.error
+    for members in groups.values():
+        with ErrorTrap() as trap:
+            services += apply_failover_groups(members, lambda each: service_endpoints_needed(each, fleet))
+        if trap.error:
+            errors |= {service.key: trap.error for service, _ in members}
+    return services, errors
+
+
+def _plan_one(
+    fleet: FleetInputs,
+    service: ServiceInputs,
+    candidates: CandidateClusters,
+    plan_to_prune: ServicePlan | None,
+    constrained_flows: FlowsUnderCeilings | None = None,
+) -> PlannedService:
+    result = plan_service(service, candidates, fleet, plan_to_prune, constrained_flows)
+    impaired = review_impairments(service, candidates, fleet, result.plan) if result.is_complete else None
+    return PlannedService(
+        cluster_names=service.cluster_names,
+        plan=result.plan,
+        ledger_write=service_write(fleet.world, service, candidates, result.shares_to_record, impaired),
+        is_complete=result.is_complete,
+        unconstrained_load_by_ceiling=result.usage_by_ceiling,
+    )
+
+
+def _failed(fleet: FleetInputs, key: ServiceKey, error: str) -> PlannedService:
+    plan, write, effect = fallback_plan(fleet, key)
+    message = f"planning {key} failed, so it {effect}. Other services are unaffected: {error}"
+    return PlannedService(cluster_names=tuple(plan.clusters), plan=plan, ledger_write=write, error=message)
 
 
 def _copy_for(fleet: FleetInputs, key: ServiceKey, equivalent: PlannedService) -> PlannedService:
@@ -291,24 +353,24 @@ def _replan_under_ceilings(
         fleet.services,
         fleet.services,
     )
-    services = [fleet.service_inputs(key) for key in constrained]
-    inputs_by_key = {
-        service.key: (service, candidates) for service, candidates in _with_candidates(services, fleet)
-    }
-    problems = {
-        key: build_service_problem(service, candidates, fleet)
-        for key, (service, candidates) in inputs_by_key.items()
-    }
-    flows = solve_under_ceilings(
-        {key: problem for key, problem in problems.items() if problem is not None}, fleet.ceilings
-    )
-    for key, (service, candidates) in inputs_by_key.items():
-        result = plan_service(service, candidates, fleet, None, flows.get(key))
-        impaired = review_impairments(service, candidates, fleet, result.plan)
-        planned_services[key] = PlannedService(
-            cluster_names=service.cluster_names,
-            plan=result.plan,
-            ledger_write=service_write(fleet.world, service, candidates, result.shares_to_record, impaired),
+    services = [
+        member
+        for member in _isolated_candidates(fleet, constrained)[0]
+        if not planned_services[member[0].key].error
+    ]
+    flows: Mapping[ServiceKey, FlowsUnderCeilings] = {}
+    with ErrorTrap() as shared:
+        problems = {each.key: build_service_problem(each, candidates, fleet) for each, candidates in services}
+        flows = solve_under_ceilings(
+            {key: problem for key, problem in problems.items() if problem is not None}, fleet.ceilings
+        )
+    for service, candidates in services:
+        key, trap = service.key, shared
+        if not shared.error:
+            with ErrorTrap() as trap:
+                solved = _plan_one(fleet, service, candidates, None, flows.get(key))
+        planned_services[key] = replace(
+            _failed(fleet, key, trap.error) if trap.error else solved,
             unconstrained_load_by_ceiling=planned_services[key].unconstrained_load_by_ceiling,
             was_solved_under_ceilings=True,
         )
@@ -432,6 +494,7 @@ def _outdated_services(
         if (
             planned is None
             or not planned.is_complete
+            or planned.error
             or resource is not old_fleet.services.get(key)
             or any(new.get(key) is not old.get(key) for new, old in changed_maps)
             or (has_new_voters and key in world.target_votes)
@@ -444,7 +507,7 @@ def _outdated_services(
                     for override in updated_overrides
                 )
             )
-            or _has_gray_failure_step(
+            or _may_have_gray_failure_step(
                 fleet,
                 old_world,
                 key,
@@ -480,6 +543,14 @@ def _services_to_check(
         namespace, _, name = service_name.partition("/")  # a load report may hold any text
         keys.add(ServiceKey(namespace, name))
     return keys & fleet.services.keys()
+
+
+def _may_have_gray_failure_step(
+    fleet: FleetInputs, old_world: World, key: ServiceKey, planned: PlannedService, *, has_new_demand: bool
+) -> bool:
+    with ErrorTrap():
+        return _has_gray_failure_step(fleet, old_world, key, planned, has_new_demand=has_new_demand)
+    return True  # Planning the service reports the error.
 
 
 def _has_gray_failure_step(

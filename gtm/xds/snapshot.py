@@ -16,6 +16,7 @@ from gtm.model.security import ServiceSecurity
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.xds.assignment.receiver import AssignmentEndMarker, compute_marker, write_marker
+from gtm.xds.patches.parse import PatchProblem
 from gtm.xds.resource import (
     ASSIGNMENT,
     CLUSTER,
@@ -45,6 +46,7 @@ from gtm.xds.translator._connect_timeouts import clusters_with_long_timeout
 from gtm.xds.translator.ingress_hosts import ingress_hosts
 from gtm.xds.translator.load_assignments import changed_load_assignments, load_assignments
 from gtm.xds.translator.public_clusters import with_public_clusters
+from gtm.xds.translator.route_repair import repair_routes
 from gtm.xds.translator.scoping import ScopedCatalog, scope_catalog
 from gtm.xds.translator.service_parts import ServiceParts
 from gtm.xds.translator.shared_resources import Catalog
@@ -60,6 +62,7 @@ __all__ = [
     "TranslationInput",
     "add_marker",
     "assemble_assignment",
+    "build_assignment",
     "build_listeners",
     "build_snapshot",
     "check_snapshot",
@@ -76,6 +79,7 @@ class AssembledAssignment:
 
     snapshot: XdsSnapshot
     problem_messages: tuple[str, ...]
+    patch_problems: tuple[PatchProblem, ...]
     translation: TranslationInput
     memo: Memo
     scoped_catalog: ScopedCatalog | None = None
@@ -87,6 +91,17 @@ class AssembledAssignment:
 def build_snapshot(world: World, plan: RoutingPlan, cluster: ClusterName) -> XdsSnapshot:
     """Build one cluster's assignment, including its marker."""
     return assemble_assignment(prepare_translation(world, plan), cluster).snapshot
+
+
+def build_assignment(
+    translation: TranslationInput, cluster: ClusterName, previous: AssembledAssignment | None
+) -> tuple[AssembledAssignment, tuple[str, ...]]:
+    """Return a cluster's assignment and the validation errors that forbid sending it.
+
+    `previous` is the last valid assignment.
+    """
+    assignment = assemble_assignment(translation, cluster, previous)
+    return assignment, tuple(check_snapshot(assignment.snapshot, previous.snapshot if previous else None))
 
 
 def build_listeners(catalog: Catalog, cluster: ClusterName) -> ResourcesByName:
@@ -112,17 +127,12 @@ def assemble_assignment(
         and split_hosts == _subset_split_hosts(previous.translation, cluster)
     )
     if previous is not None and is_reusable and previous.translation.catalog is catalog:
-        resources_by_type, findings, memo = (
-            previous.snapshot.resources,
-            previous.problem_messages,
-            previous.memo,
-        )
+        resources_by_type, memo = previous.snapshot.resources, previous.memo
+        findings, patch_problems = previous.problem_messages, previous.patch_problems
     else:
         memo = previous.memo.next_generation() if previous else Memo()
-        resources_by_type = with_public_clusters(
-            _resources_without_endpoints(catalog, cluster, split_hosts, memo), catalog, memo
-        )
-        findings = _findings(catalog, cluster)
+        resources_by_type, patch_problems = _valid_resources(catalog, cluster, split_hosts, memo)
+        findings = _findings(catalog, cluster, patch_problems)
         if is_drained:
             resources_by_type = {
                 **resources_by_type,
@@ -142,6 +152,7 @@ def assemble_assignment(
     return AssembledAssignment(
         snapshot=snapshot,
         problem_messages=findings,
+        patch_problems=patch_problems,
         translation=translation,
         memo=memo,
         scoped_catalog=scoped,
@@ -190,6 +201,7 @@ def _with_new_shares(
     return AssembledAssignment(
         snapshot=snapshot,
         problem_messages=previous.problem_messages,
+        patch_problems=previous.patch_problems,
         translation=narrowed,
         memo=previous.memo,
         scoped_catalog=previous.scoped_catalog,
@@ -265,6 +277,19 @@ def _services_served_by(catalog: Catalog, cluster: ClusterName) -> list[ServiceP
         for key, parts in catalog.services.items()
         if cluster in parts.exporting_clusters and not catalog.forbids(key, cluster)
     ]
+
+
+def _valid_resources(
+    catalog: Catalog, cluster: ClusterName, subset_split_hosts: Mapping[ServiceKey, VirtualHosts], memo: Memo
+) -> tuple[Mapping[str, ResourcesByName], tuple[PatchProblem, ...]]:
+    """Return all resources but the endpoints, and the patches that are not fully in effect."""
+    unchecked = _resources_without_endpoints(catalog, cluster, subset_split_hosts, memo)
+    resources = with_public_clusters(unchecked, catalog, memo)
+    problems = catalog.patch_problems
+    if patches := catalog.shared_patches.patches.route_patches:
+        resources[ROUTE], invalid_parts = repair_routes(resources[ROUTE], set(resources[CLUSTER]), patches)
+        problems += invalid_parts
+    return resources, problems
 
 
 def _resources_without_endpoints(
@@ -425,11 +450,13 @@ def _gateway_use(catalog: Catalog, parts: ServiceParts, cluster: ClusterName) ->
     return SidecarGatewayRequirement.PREFERRED
 
 
-def _findings(catalog: Catalog, cluster: ClusterName) -> tuple[str, ...]:
+def _findings(
+    catalog: Catalog, cluster: ClusterName, patch_problems: tuple[PatchProblem, ...]
+) -> tuple[str, ...]:
     findings = (
         *catalog.problem_messages,
         *catalog.missing_endpoint_findings,
-        *map(str, catalog.patch_problems),
+        *map(str, patch_problems),
     )
     if catalog.trust_bundles.fleet_pem_by_domain or cluster in catalog.inputs.dns_only_clusters:
         return findings

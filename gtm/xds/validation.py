@@ -16,8 +16,7 @@ from envoy.config.core.v3 import address_pb2, health_check_pb2
 from envoy.config.endpoint.v3 import endpoint_components_pb2, endpoint_pb2
 from envoy.config.listener.v3 import listener_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
-from envoy.extensions.transport_sockets.tls.v3 import secret_pb2, tls_pb2
-from google.protobuf import any_pb2
+from envoy.extensions.transport_sockets.tls.v3 import secret_pb2
 
 from gtm.xds.memo import SizeBoundedMemo
 from gtm.xds.phased_updates.route_tables import read_host_summaries
@@ -36,7 +35,7 @@ from gtm.xds.resource import (
 from gtm.xds.resources.cluster.clusters import PEER_LABEL
 from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH
 from gtm.xds.resources.names import AGENT_SECRETS, LOCAL_ZONE, is_local_cluster
-from gtm.xds.resources.tls.secrets import is_external_sds_secret
+from gtm.xds.resources.tls.secrets import tls_secrets
 
 MAX_PRIORITY = 128
 _FAILOVER_PRIORITIES = tuple(range(1, MAX_PRIORITY + 1))
@@ -396,7 +395,7 @@ def _read_cluster_settings(serialised_cluster: bytes) -> _EnvoyClusterSettings:
         socket_match_secrets=tuple(
             (match.name, secret)
             for match in sockets
-            for secret in _tls_secrets(match.transport_socket.typed_config)
+            for secret in tls_secrets(match.transport_socket.typed_config)
         ),
         peers_with_socket=frozenset(
             intern(fields[PEER_LABEL].string_value) for fields in matches if PEER_LABEL in fields
@@ -440,7 +439,7 @@ def _check_listeners(snapshot: XdsSnapshot) -> Iterator[str]:
     secrets = _secret_names(snapshot)
     for name, resource in snapshot.of(LISTENER).items():
         for filter_chain in listener_pb2.Listener.FromString(resource.body).filter_chains:
-            for secret in _tls_secrets(filter_chain.transport_socket.typed_config):
+            for secret in tls_secrets(filter_chain.transport_socket.typed_config):
                 if secret not in secrets:
                     yield f"listener {name}: refers to the missing secret {secret}"
             for network_filter in filter_chain.filters:
@@ -474,23 +473,3 @@ def _check_secrets(resources_to_check: ResourcesByName) -> Iterator[str]:
         custom = secret.validation_context.custom_validator_config
         if secret.HasField("validation_context") and not custom.typed_config.value:
             yield f"secret {name}: validates nothing and would close every connection"
-
-
-def _tls_secrets(socket_config: any_pb2.Any) -> tuple[str, ...]:
-    return _secret_names_in(socket_config.type_url, socket_config.value)
-
-
-@lru_cache(maxsize=1 << 12)
-def _secret_names_in(type_url: str, serialised_tls_context: bytes) -> tuple[str, ...]:
-    """Return a transport socket's secret names. Cached, because a peer's services share its socket."""
-    names: list[str] = []
-    for context_type in (tls_pb2.UpstreamTlsContext, tls_pb2.DownstreamTlsContext):
-        if type_url.endswith(f"/{context_type.DESCRIPTOR.full_name}"):
-            common = context_type.FromString(serialised_tls_context).common_tls_context
-            pairs = common.tls_certificate_sds_secret_configs
-            names += [pair.name for pair in pairs if not is_external_sds_secret(pair)]
-            if common.HasField("validation_context_sds_secret_config"):
-                names.append(common.validation_context_sds_secret_config.name)
-            if name := common.combined_validation_context.validation_context_sds_secret_config.name:
-                names.append(name)
-    return tuple(names)

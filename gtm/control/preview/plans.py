@@ -10,14 +10,13 @@ from dataclasses import dataclass
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from gtm.control.writes.proposed_state import only_services
 from gtm.model.changes import changed_keys
-from gtm.model.document import DestinationRule, Document, VirtualService
 from gtm.model.hosts.ownership import is_observed
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.persistent_map import Map
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.policy.index.hosts import kubernetes_names
 from gtm.routing.compute import compute_plan
 from gtm.routing.host_claims import index_host_claims
 from gtm.routing.inputs.service import involved_clusters
@@ -129,36 +128,3 @@ def _services_to_replan(before: World, after: World, keys: Collection[DocumentKe
 def _locality(world: World, cluster: str) -> object:
     document = world.clusters().get(cluster)
     return document and document.spec.locality
-
-
-def only_services(world: World, services: Collection[ServiceKey]) -> World:
-    """Return the state with only these services, and those in a failover group with one of them.
-
-    The VirtualServices and DestinationRules that apply only to the other services are left out too.
-    """
-    known = world.global_services()
-    groups = {(key.namespace, known[key].spec.group) for key in services if key in known}
-    omitted = {
-        key: service
-        for key, service in known.items()
-        if key not in services and not (service.spec.group and (key.namespace, service.spec.group) in groups)
-    }
-    omitted_documents = {service.key for service in omitted.values()}
-    omitted_hosts = {host for key in omitted for host in (str(key), *kubernetes_names(key))}
-    omitted_hosts.update(*(service.inner_hosts for service in omitted.values()))
-    documents = {
-        key: document
-        for key, document in world.documents.items()
-        if key not in omitted_documents and not _applies_only_to(document, omitted_hosts)
-    }
-    reports = {key: by_cluster for key, by_cluster in world.services.items() if key not in omitted}
-    return world.evolve(documents=Map(documents), services=Map(reports))
-
-
-def _applies_only_to(document: Document, hosts: set[str]) -> bool:
-    """`hosts` has short names as `namespace/name`."""
-    if not isinstance(document, VirtualService | DestinationRule):
-        return False
-    named = document.spec.hosts if isinstance(document, VirtualService) else (document.spec.host,)
-    namespace = document.metadata.namespace
-    return bool(named) and all(host in hosts or f"{namespace}/{host}" in hosts for host in named)

@@ -10,10 +10,10 @@ from dataclasses import dataclass, replace
 from gtm.control.preview.answers import lost_answers
 from gtm.control.preview.drains import drain_findings
 from gtm.control.preview.losses import Loss
-from gtm.control.preview.plans import PlannedChange, only_services, plan_change
+from gtm.control.preview.plans import PlannedChange, plan_change
 from gtm.control.writes.active_records import plan_active_records
-from gtm.control.writes.findings import findings_of, gateway_use_of
-from gtm.control.writes.proposed_state import states_around
+from gtm.control.writes.findings import gateway_use_of, resource_findings
+from gtm.control.writes.proposed_state import only_services, states_around
 from gtm.model.document import DestinationRule, Document, VirtualService
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.persistent_map import Map
@@ -91,7 +91,7 @@ def _added(old: Iterable[Finding], new: Iterable[Finding]) -> list[Finding]:
 
 
 def _resource_findings(world: World) -> list[Finding]:
-    findings = findings_of(
+    findings = resource_findings(
         list(world.documents.values()), world.created, changed_documents=(), gateway_use=gateway_use_of(world)
     )
     return [finding for finding in findings if finding.severity is not Severity.INFO]

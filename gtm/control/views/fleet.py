@@ -382,6 +382,11 @@ def gateway_views(
     ]
 
 
+def _withholding_managers(world: World, cluster: str) -> list[str]:
+    heartbeats = world.heartbeats.items()
+    return sorted(name for name, heartbeat in heartbeats if cluster in (heartbeat.withheld_assignments or ()))
+
+
 def _gateway_state(
     world: World,
     cluster: str,
@@ -409,6 +414,8 @@ def _gateway_state(
         state = "PENDING"
         since_s = world.heartbeats[cluster].wall_time_s - unserved_s
         reason = "its agent is not connected to a manager"
+    elif managers := _withholding_managers(world, cluster):
+        state, since_s, reason = "PENDING", 0.0, f"manager {managers[0]} withholds its configuration"
     elif wanted_agent_assignment_digest and status.assignment not in {"", wanted_agent_assignment_digest}:
         state, since_s, reason = "PENDING", 0.0, "its agent's assignment differs from this manager's"
     return {"state": state, "since_s": since_s, "why": reason}

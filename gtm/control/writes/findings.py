@@ -9,13 +9,14 @@ from collections.abc import Mapping, Sequence
 from gtm.dns.tools.check_zone import document_findings
 from gtm.model.document import Document
 from gtm.model.ids import DocumentKey
+from gtm.model.persistent_map import Map
 from gtm.model.public_https import listeners_without_https
 from gtm.model.world import World
 from gtm.policy.analysis import rules
 from gtm.policy.costs.callers import clusters_without_callers, is_client_only
 from gtm.policy.finding import Finding
 from gtm.policy.translate.document_set import GatewayUse
-from gtm.xds.translator.patch_findings import patch_findings
+from gtm.xds.findings import gateway_findings
 
 
 def gateway_use_of(world: World) -> GatewayUse:
@@ -46,11 +47,31 @@ def findings_of(
     changed_documents: Sequence[Document] | None = None,
     gateway_use: GatewayUse | None = None,
 ) -> list[Finding]:
-    """Return `load_findings`, followed by the findings that need only the resources.
+    """Return `load_findings`, followed by all findings that need only the resources."""
+    findings = resource_findings(
+        documents,
+        create_revisions,
+        load_findings=load_findings,
+        changed_documents=changed_documents,
+        gateway_use=gateway_use,
+    )
+    world = World(documents=Map({each.key: each for each in documents}), created=Map(create_revisions))
+    return [*findings, *gateway_findings(world).values()]
+
+
+def resource_findings(
+    documents: Sequence[Document],
+    create_revisions: Mapping[DocumentKey, int],
+    *,
+    load_findings: Sequence[Finding] = (),
+    changed_documents: Sequence[Document] | None = None,
+    gateway_use: GatewayUse | None = None,
+) -> list[Finding]:
+    """Return `load_findings`, followed by the findings that need no gateway configuration.
 
     Parsing a zone is slow, so only the zones in `changed_documents` are checked, or all zones if
     `changed_documents` is None.
     """
     findings = [*load_findings, *rules.analyze(documents, create_revisions, gateway_use)]
-    findings += document_findings(documents if changed_documents is None else changed_documents, findings)
-    return [*findings, *patch_findings(documents, create_revisions)]
+    zones = documents if changed_documents is None else changed_documents
+    return [*findings, *document_findings(zones, findings)]

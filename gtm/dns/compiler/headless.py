@@ -22,7 +22,15 @@ from gtm.model.reason import Reason
 
 _SRV_HEADER = struct.Struct("!HHH")
 _OUT_OF_ROTATION_REASONS = frozenset(
-    (Reason.FORCED_DOWN, Reason.DRAINED, Reason.LOST, Reason.NOT_ACTIVE, Reason.UNREACHABLE, Reason.FORBIDDEN)
+    (
+        Reason.FORCED_DOWN,
+        Reason.DRAINED,
+        Reason.LOST,
+        Reason.NOT_ACTIVE,
+        Reason.UNREACHABLE,
+        Reason.FORBIDDEN,
+        Reason.PLAN_FAILED,
+    )
 )
 
 

@@ -20,7 +20,7 @@ from gtm.model.plan import HostResolutionState
 from gtm.model.reason import Reason
 
 STEERED_TYPES = (int(RRType.A), int(RRType.AAAA), int(RRType.CNAME))
-_CLOSED = (Reason.FORCED_DOWN, Reason.FORBIDDEN, Reason.NOT_ACTIVE)
+_CLOSED = (Reason.FORCED_DOWN, Reason.FORBIDDEN, Reason.NOT_ACTIVE, Reason.PLAN_FAILED)
 
 
 class KeptRecords(NamedTuple):

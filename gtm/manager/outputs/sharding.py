@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from gtm.health.write_order import rank_by_affinity
+from gtm.model.process_alert import AlertKind, ProcessAlert
 from gtm.model.world import World
 
 
@@ -31,15 +32,21 @@ def live_managers(world: World) -> frozenset[str]:
     )
 
 
+def withheld_alert(cluster: str, reason: str) -> ProcessAlert:
+    text = (
+        f"assignment of {cluster} is withheld, so its gateways follow no failover, drain or policy: {reason}"
+    )
+    return ProcessAlert(text, AlertKind.OUTAGE)
+
+
 def withheld_assignment_messages(world: World, clusters_built_here: Collection[str]) -> list[str]:
     """Return a message for each assignment that another manager withholds and this one does not build."""
-    messages = []
+    messages: list[str] = []
     for name, heartbeat in world.heartbeats.items():
         if not heartbeat.withheld_assignments or "manager" not in (heartbeat.roles or ()):
             continue
         messages += [
-            f"assignment of {cluster} is withheld; the last good one stays in effect. "
-            f"Run `gtm status` against manager {name} for the reason"
+            withheld_alert(cluster, f"run `gtm status` against manager {name} for the reason")
             for cluster in heartbeat.withheld_assignments
             if cluster not in clusters_built_here
         ]

@@ -17,12 +17,13 @@ from prometheus_client import CollectorRegistry, Counter, Histogram
 from gtm.dns.geo.client_map import Geography, compile_client_map, locality_names
 from gtm.dns.geo.maxmind import GeographyCache
 from gtm.manager.outputs.build_queue import BuildPriority, BuildQueue
-from gtm.manager.outputs.sharding import ManagerShard
+from gtm.manager.outputs.sharding import ManagerShard, withheld_alert
 from gtm.manager.planning.cycle import Cycle, is_small_step
 from gtm.manager.runtime.offload import Offloader
 from gtm.model.document import ClientMapSpec
 from gtm.model.errors import ConfigError
 from gtm.model.ids import Position
+from gtm.model.process_alert import AlertKind, ProcessAlert
 from gtm.runtime.supervision import log_and_suppress
 from gtm.runtime.waiting import wait_for_event
 from gtm.xds.resource import ASSIGNMENT
@@ -33,8 +34,7 @@ from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.snapshot import (
     AssembledAssignment,
     TranslationInput,
-    assemble_assignment,
-    check_snapshot,
+    build_assignment,
     clusters_that_lost_a_target,
     prepare_translation,
 )
@@ -165,6 +165,15 @@ class AssignmentOutput:
     def settled(self) -> bool:
         """Whether every assignment that this manager keeps is built from the latest cycle."""
         return not self._queue
+
+    def closures(self) -> list[str]:
+        """Return a message for each invalid patch that makes gateways fail requests."""
+        problems = {problem for each in self._assignments.values() for problem in each.patch_problems}
+        return [
+            ProcessAlert(str(problem), AlertKind.OUTAGE, str(problem.envoy_filter_key))
+            for problem in sorted(problems)
+            if problem.fails_requests
+        ]
 
     def position(self, snapshot_view: str) -> Position | None:
         """Return the store position up to which a view's snapshot is current, or None without a snapshot.
@@ -363,10 +372,7 @@ class AssignmentOutput:
     ) -> None:
         if cluster not in self._maintained_clusters:
             return  # withdrawn meanwhile
-        self.faults[cluster] = tuple(
-            f"assignment of {cluster} is withheld; the last good one stays in effect: {error}"
-            for error in validation_errors
-        )
+        self.faults[cluster] = tuple(withheld_alert(cluster, error) for error in validation_errors)
         self.findings[cluster] = assignment.problem_messages if assignment else ()
         if validation_errors or assignment is None:
             # Never send an invalid assignment.
@@ -380,17 +386,6 @@ class AssignmentOutput:
         self._snapshots.publish(
             assignment_view_name(cluster), assignment.snapshot, wake_pending_of_all_views=False
         )
-
-
-def build_assignment(
-    translation_input: TranslationInput, cluster: str, previous: AssembledAssignment | None
-) -> tuple[AssembledAssignment, tuple[str, ...]]:
-    """Return a cluster's assignment and the validation errors that forbid sending it.
-
-    `previous` is the last valid assignment.
-    """
-    assignment = assemble_assignment(translation_input, cluster, previous)
-    return assignment, tuple(check_snapshot(assignment.snapshot, previous.snapshot if previous else None))
 
 
 def _geoip_client_map(cycle: Cycle) -> ClientMapSpec | None:

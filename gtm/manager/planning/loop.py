@@ -132,6 +132,7 @@ class Planner:
         self._offloader = Offloader[Cycle]("plan")
         self._published_cycle = Cycle()
         self._subscribers: set[Callable[[Cycle], None]] = set()
+        self._service_errors: set[str] = set()
         self.cycle = Cycle()
         self.error = ""
         """The error from planning the current state, or empty."""
@@ -307,6 +308,7 @@ class Planner:
             self._metrics.failures.inc()
             return False
         cycle = self.cycle
+        self._report_failed_services(cycle)
         if cycle.world.clock != before.world.clock:
             self._ticks_planned_s.append(time.monotonic())
         took_s = time.perf_counter() - started_s
@@ -320,6 +322,15 @@ class Planner:
                 because=causes,
             )
         return True
+
+    def _report_failed_services(self, cycle: Cycle) -> None:
+        """Count each cycle with a failed service, and log each failure once."""
+        errors = cycle.plan_cache.errors() if cycle.plan_cache else []
+        if errors:
+            self._metrics.failures.inc()
+        for error in set(errors) - self._service_errors:
+            _log.error("service_plan_failed", reason=error)
+        self._service_errors = set(errors)
 
     def _next_cycle(self, previous: Cycle, world: World) -> Cycle:
         return carry_forward(previous, world) or self._make_cycle(previous, world)

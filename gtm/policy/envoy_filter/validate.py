@@ -32,6 +32,12 @@ _FILTERS = frozenset({"LISTENER_FILTER", "NETWORK_FILTER", "HTTP_FILTER"})
 _TYPED_CONFIG_HINT = "Envoy doesn't look up filters by name; add typed_config with an @type"
 _ACCESS_FILTER = re.compile(r"\.(rbac|ext_authz|jwt_authn|oauth2|basic_auth|api_key_auth)\.v\d")
 """Matches the type URLs of the filters that deny callers."""
+_MAY_DENY = re.compile(
+    r"\.(wasm|ext_proc)\.v\d|require_?client_?certificate': True|'status': '?4\d\d", re.IGNORECASE
+)
+_LUA_FILTER = re.compile(r"\.lua\.v\d")
+_LUA_MAY_DENY = re.compile(r"respond|'filename'|config_?discovery", re.IGNORECASE)
+"""Matches a script that sends its own response, or whose source is not in the patch."""
 _MERGES = frozenset({"MERGE", "MERGE_AND_REPLACE_LIST"})
 _ADDS = frozenset({"ADD", "INSERT_BEFORE", "INSERT_AFTER", "INSERT_FIRST"})
 _ALL = _MERGES | _ADDS | {"REMOVE", "REPLACE"}
@@ -58,6 +64,18 @@ def is_merge_patch(patch: ConfigPatchPart) -> bool:
 
 def is_add_patch(patch: ConfigPatchPart) -> bool:
     return patch.patch.operation in _ADDS
+
+
+def restricts_access(patch: ConfigPatchPart) -> bool:
+    """Return whether a patch may deny callers. gtm cannot see what Wasm modules and processors do."""
+    if patch.apply_to == "CLUSTER" or patch.patch.operation == "REMOVE":
+        return False
+    text = str(patch.patch.value)
+    return bool(
+        _ACCESS_FILTER.search(text)
+        or _MAY_DENY.search(text)
+        or (_LUA_FILTER.search(text) and _LUA_MAY_DENY.search(text))
+    )
 
 
 def parse_patch_value(patch: ConfigPatchPart) -> tuple["Message | None", list[FieldError]]:

@@ -114,7 +114,8 @@ def _added_cluster_error(message: cluster_pb2.Cluster, used_names: set[str]) -> 
         return "a cluster with this name already exists"
     if "|" in message.name:
         return "names with | are reserved for the clusters that gtm generates; choose another name"
-    if message.type == cluster_pb2.Cluster.EDS and not message.HasField("cluster_type"):
+    is_eds = message.type == cluster_pb2.Cluster.EDS and not message.HasField("cluster_type")
+    if is_eds or message.HasField("eds_cluster_config"):
         return (
             "gtm serves no EDS endpoints for added clusters; list them in the patch or use a DNS cluster type"
         )

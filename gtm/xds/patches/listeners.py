@@ -5,12 +5,14 @@ The order is Istio's: listener, listener filters, filter chains, network filters
 merged after insertions, and new filter chains are added last.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 
 from envoy.config.listener.v3 import listener_components_pb2, listener_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 
+from gtm.model.security import ServiceSecurity
+from gtm.model.telemetry import FleetTelemetry
 from gtm.policy.envoy_filter.type_registry import canonical_filter_name
 from gtm.xds.patches import footprints
 from gtm.xds.patches.apply import merge_patch_value, record_applied_patches, try_patch
@@ -25,8 +27,14 @@ from gtm.xds.patches.patch import Patch, PatchResults
 from gtm.xds.patches.protected_fields import listener_change_error
 from gtm.xds.patches.proto_merge import merge_any
 from gtm.xds.resource import LISTENER, Resource, make_resource
+from gtm.xds.resources.listener.listeners import (
+    build_egress_listener,
+    build_ingress_listener,
+    build_public_listener,
+)
 from gtm.xds.resources.listener.tcp_proxy import GTM_FILTER_PREFIX
 from gtm.xds.resources.names import ListenerName
+from gtm.xds.resources.route.client_locality import TaggedClientLocalities
 
 _CONNECTION_MANAGER = "envoy.filters.network.http_connection_manager"
 _RAW_BUFFER = "envoy.transport_sockets.raw_buffer"
@@ -76,6 +84,25 @@ def patch_listener(
     for document, footprint in footprint_by_document.items():
         footprints.write_footprint(message, document, footprint)
     return make_resource(LISTENER, resource.name, message)
+
+
+def patch_sample_listeners(
+    patches: Sequence[Patch],
+    jwt_policies: Sequence[ServiceSecurity],
+    public_jwt_policies: Sequence[ServiceSecurity],
+) -> dict[ListenerName, PatchResults]:
+    """Return the results of the patches on the listeners that every cluster has."""
+    results, telemetry = {}, FleetTelemetry()
+    for resource in (
+        build_egress_listener("cluster", jwt_policies, telemetry),
+        build_public_listener("cluster", TaggedClientLocalities(), public_jwt_policies, telemetry),
+        build_ingress_listener(
+            "cluster", ["spiffe://domain/gateway"], jwt_policies, telemetry, accepts_plaintext=True
+        ),
+    ):
+        results[ListenerName(resource.name)] = own = PatchResults()
+        patch_listener(resource, patches, own)
+    return results
 
 
 _SHARED_LISTENER_ERROR = (

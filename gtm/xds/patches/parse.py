@@ -20,10 +20,12 @@ from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
 from gtm.model.document.istio.envoy_filter import ConfigPatchPart
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.world import World
-from gtm.policy.envoy_filter.validate import parse_patch_value, patch_has_effect
+from gtm.policy.envoy_filter.validate import parse_patch_value, patch_has_effect, restricts_access
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.by_kind import DocumentsByKind
+from gtm.xds.patches.closing import closing_patch
 from gtm.xds.patches.clusters import ISTIO_NAME
+from gtm.xds.patches.listeners import patch_sample_listeners
 from gtm.xds.patches.patch import (
     Patch,
     PatchableService,
@@ -55,12 +57,18 @@ class Patches:
     """The patches that modify the shared listeners."""
     results: PatchResults = field(default_factory=PatchResults)
 
+    @property
+    def route_patches(self) -> list[Patch]:
+        """The patches that add or modify routes and virtual hosts."""
+        return [patch for patch in self.ordered_patches if patch.apply_to in {"HTTP_ROUTE", "VIRTUAL_HOST"}]
+
     def of(self, service: ServiceKey) -> tuple[Patch, ...]:
         """Return the patches that modify a service's own resources."""
         return self.by_service.get(service, ())
 
 
 NO_PATCHES = Patches()
+_CLOSED = "The patch may restrict access, so gateways deny every caller that it would check"
 _LISTENER_PATCH_TYPES = frozenset(
     {"LISTENER", "LISTENER_FILTER", "FILTER_CHAIN", "NETWORK_FILTER", "HTTP_FILTER"}
 )
@@ -143,16 +151,55 @@ def _read_envoy_filters(
         envoy_filters_oldest_first, key=lambda document: (document.spec.priority, ranks[document.key])
     )
     results = PatchResults()
-    patches = [
+    parsed = [
         patch
         for document in ordered
         for patch in _read_envoy_filter(document, targets_by_host, results, memo)
     ]
-    return Patches(
-        ordered_patches=tuple(_inline_extension_configs(patches, results)),
-        name_precedence=ranks,
-        results=results,
-    )
+    inlined = list(_inline_extension_configs(parsed, results))
+    on_listeners = list(_rejected_by_listeners([each for each in inlined if not results.is_rejected(each)]))
+    _reject_dependents(inlined, on_listeners, results)
+    valid = [patch for patch in inlined if not results.is_rejected(patch)]
+    rejected = [*filter(results.is_rejected, inlined), *on_listeners]
+    # Closing patches come last, so that no other patch can bypass them.
+    closing = filter(None, map(closing_patch, rejected))
+    return Patches(ordered_patches=(*valid, *closing), name_precedence=ranks, results=results)
+
+
+def _reject_dependents(
+    patches: Sequence[Patch], on_listeners: Sequence[Patch], results: PatchResults
+) -> None:
+    """Reject the patches that are placed next to a rejected addition, because they would match nothing."""
+    unplaced = {(patch.envoy_filter_key, patch.index_in_document) for patch in on_listeners}
+    additions = [patch for patch in patches if patch.is_addition and patch.added_name]
+    for _ in patches:
+        missing, present = set[tuple[str, str]](), set[tuple[str, str]]()
+        for patch in additions:
+            is_missing = (
+                results.is_rejected(patch) or (patch.envoy_filter_key, patch.index_in_document) in unplaced
+            )
+            (missing if is_missing else present).add((patch.apply_to, patch.added_name))
+        missing -= present
+        dependents = [
+            patch
+            for patch in (patches if missing else ())
+            if (patch.apply_to, patch.matched_name) in missing and not results.is_rejected(patch)
+        ]
+        if not dependents:
+            return
+        for patch in dependents:
+            reason = f"it matches {patch.matched_name}, whose own patch is rejected"
+            results.record_rejected(patch, "all gateways", reason)
+
+
+def _rejected_by_listeners(patches: Sequence[Patch]) -> Iterator[Patch]:
+    """Yield each patch that a shared listener rejects, narrowed to that listener."""
+    candidates = [patch for patch in patches if patch.apply_to in _LISTENER_PATCH_TYPES]
+    if not any(patch.restricts_access for patch in candidates):
+        return  # nothing would close
+    for name, results in patch_sample_listeners(candidates, (), ()).items():
+        for patch in filter(results.is_rejected, candidates):
+            yield replace(patch, scope=replace(patch.scope, listeners=frozenset({name})))
 
 
 def _read_envoy_filter(
@@ -166,7 +213,7 @@ def _read_envoy_filter(
         )
         if reason:
             results.record_rejected(patch, "all gateways", reason)
-        elif patch_has_effect(config):
+        if patch_has_effect(config):
             yield patch
 
 
@@ -186,6 +233,7 @@ def _parse_patch(
         scope=scope,
         config_patch=config_patch,
         value=value,
+        restricts_access=restricts_access(config_patch),
     )
     reasons = [*map(str, errors), *missing_host_errors]
     if reasons:
@@ -224,10 +272,13 @@ def _translate_cluster_names(
 
 
 def _inline_extension_configs(patches: Sequence[Patch], results: PatchResults) -> Iterator[Patch]:
-    """Replace `config_discovery` in HTTP filters with the config of the matching EXTENSION_CONFIG patch."""
+    """Replace `config_discovery` in HTTP filters with the config of the matching EXTENSION_CONFIG patch.
+
+    Rejected patches are yielded too.
+    """
     extension_patches: dict[str, Patch] = {}
     for patch in patches:
-        if isinstance(patch.value, extension_pb2.TypedExtensionConfig):
+        if isinstance(patch.value, extension_pb2.TypedExtensionConfig) and not results.is_rejected(patch):
             extension_patches.setdefault(patch.value.name, patch)
     for patch in patches:
         if patch.apply_to == "EXTENSION_CONFIG":
@@ -245,12 +296,14 @@ def _inline_extension_configs(patches: Sequence[Patch], results: PatchResults) -
                 "EXTENSION_CONFIG patch"
             )
             results.record_rejected(patch, "all gateways", reason)
+            yield patch
             continue
         results.record_applied(source)
         assert isinstance(source.value, extension_pb2.TypedExtensionConfig)
         value = hcm_pb2.HttpFilter(name=patch.value.name, disabled=patch.value.disabled)
         value.typed_config.CopyFrom(source.value.typed_config)
-        yield replace(patch, value=value, content_hash=patch.content_hash + source.content_hash)
+        content_hash = patch.content_hash + source.content_hash
+        yield replace(patch, value=value, content_hash=content_hash, restricts_access=source.restricts_access)
 
 
 class PatchProblem(NamedTuple):
@@ -260,6 +313,7 @@ class PatchProblem(NamedTuple):
     patch_index: int
     message: str
     is_rejected: bool
+    fails_requests: bool = False
 
     @property
     def path(self) -> str:
@@ -276,7 +330,7 @@ def patch_problems(patches: Patches, results: Iterable[PatchResults]) -> tuple[P
         return ()
     combined = PatchResults()
     for result in (patches.results, *results):
-        if result.applied_patch_ids or result.rejection_reasons:
+        if result.applied_patch_ids or result.rejection_reasons or result.closed_patch_ids:
             combined.add(result)
     unmatched_message = "changes nothing: it matches no gateway configuration, or no service in its namespace"
     patch_ids = [(patch.envoy_filter_key, patch.index_in_document) for patch in patches.ordered_patches]
@@ -286,7 +340,9 @@ def patch_problems(patches: Patches, results: Iterable[PatchResults]) -> tuple[P
         if patch_id not in combined.applied_patch_ids and patch_id not in combined.rejection_reasons
     ]
     rejected = [
-        PatchProblem(*patch_id, reason, is_rejected=True)
+        PatchProblem(*patch_id, f"{reason}. {_CLOSED}", is_rejected=True, fails_requests=True)
+        if patch_id in combined.closed_patch_ids
+        else PatchProblem(*patch_id, reason, is_rejected=True)
         for patch_id, reason in combined.rejection_reasons.items()
     ]
     return tuple(

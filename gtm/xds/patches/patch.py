@@ -115,6 +115,11 @@ class Patch:
     scope: PatchScope
     config_patch: ConfigPatchPart
     value: Message | None
+    restricts_access: bool = False
+    is_closing: bool = False
+    """Whether it denies all callers in place of a rejected patch (`gtm.xds.patches.closing`)."""
+    closes_connections: bool = False
+    """Whether a closing patch for some services covers their TCP connections too."""
 
     @property
     def apply_to(self) -> str:
@@ -189,6 +194,26 @@ class Patch:
         return suffixed_name if self.is_scoped_filter or name in BUILT_IN_FILTERS else name
 
     @property
+    def added_name(self) -> str:
+        """The name in the patch's value, unless gateways have a filter of that name without any patch."""
+        name = str((self.config_patch.patch.value or {}).get("name", ""))
+        return (
+            "" if name in BUILT_IN_FILTERS or name.endswith((".router", "http_connection_manager")) else name
+        )
+
+    @property
+    def matched_name(self) -> str:
+        """The name of the filter or route that the patch needs in order to apply, or ''."""
+        config, chain = self.config_patch.match.route_configuration, self.chain_match
+        if self.operation in {"ADD", "INSERT_FIRST", "REMOVE"}:
+            return ""
+        if config is not None and config.vhost is not None and config.vhost.route is not None:
+            return config.vhost.route.name
+        if chain is None or chain.filter is None:
+            return ""
+        return chain.filter.sub_filter.name if chain.filter.sub_filter else chain.filter.name
+
+    @property
     def hosts(self) -> list[str]:
         """The host names that a service must have to match."""
         match = self.config_patch.match
@@ -242,10 +267,13 @@ class PatchResults:
 
     applied_patch_ids: set[PatchId] = field(default_factory=set)
     rejection_reasons: dict[PatchId, str] = field(default_factory=dict)
+    closed_patch_ids: set[PatchId] = field(default_factory=set)
+    """The rejected patches whose callers are all denied."""
 
     def record_applied(self, patch: Patch) -> None:
         """Record that a patch was applied."""
-        self.applied_patch_ids.add((patch.envoy_filter_key, patch.index_in_document))
+        ids = self.closed_patch_ids if patch.is_closing else self.applied_patch_ids
+        ids.add((patch.envoy_filter_key, patch.index_in_document))
 
     def record_rejected(self, patch: Patch, resource_description: str, reason: str) -> None:
         """Record that a patch was rejected. Only the first location and reason are kept."""
@@ -254,6 +282,10 @@ class PatchResults:
             f"not applied to {resource_description}: {reason}",
         )
 
+    def is_rejected(self, patch: Patch) -> bool:
+        return (patch.envoy_filter_key, patch.index_in_document) in self.rejection_reasons
+
     def add(self, other: "PatchResults") -> None:
         self.applied_patch_ids |= other.applied_patch_ids
+        self.closed_patch_ids |= other.closed_patch_ids
         self.rejection_reasons = {**other.rejection_reasons, **self.rejection_reasons}

@@ -22,6 +22,7 @@ from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 from google.protobuf.duration_pb2 import Duration
 from google.protobuf.message import Message
 
+from gtm.model.document.istio.hash_limits import MAX_MAGLEV_TABLE_SIZE, MAX_RING_SIZE, table_size_error
 from gtm.policy.envoy_filter.parse import child_messages
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters.cors import CORS_FILTER
@@ -31,11 +32,12 @@ from gtm.xds.resources.http_filters.peer_rbac import CALLERS_FILTER
 from gtm.xds.resources.listener.filter_inspection import HEALTH_FILTER, is_protected_filter
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.route.virtual_hosts import clusters_of
-from gtm.xds.resources.tls.secrets import is_external_sds_secret
+from gtm.xds.resources.tls.secrets import is_external_sds_secret, tls_secrets
 
 ROUTER = "envoy.filters.http.router"
 _UNPROTECTED_FILTERS = frozenset({CORS_FILTER, FAULT_FILTER, LIMIT_FILTER, ROUTER})
 """Built-in filters that patches may modify or remove."""
+_TABLE_LIMITS = {"minimum_ring_size": MAX_RING_SIZE, "table_size": MAX_MAGLEV_TABLE_SIZE}
 _RESERVED_HEADER_PREFIX = "x-gtm-"
 _LUA_RESERVED_HEADER_CHANGE = re.compile(
     r"""[:.]\s*(?:add|replace|remove)\s*\(\s*["']x-gtm-""", re.IGNORECASE
@@ -92,8 +94,27 @@ def _patch_value_errors(message: Message) -> Iterator[str]:
             )
         elif field.name in {"inline_code", "inline_string"} and _LUA_RESERVED_HEADER_CHANGE.search(value):
             yield f"changes {_RESERVED_HEADER_PREFIX}… headers, which are reserved for gateways"
+        elif field.name in _TABLE_LIMITS and (
+            reason := table_size_error(getattr(value, "value", 0), _TABLE_LIMITS[field.name])
+        ):
+            yield f"{field.name} {reason}"
+    yield from _reference_errors(message)
     for _, child in child_messages(message):
         yield from _patch_value_errors(child)
+
+
+def _reference_errors(message: Message) -> Iterator[str]:
+    """Report the references that managers and agents would find in no snapshot."""
+    if isinstance(message, listener_components_pb2.FilterChain | cluster_pb2.Cluster.TransportSocketMatch):
+        for name in tls_secrets(message.transport_socket.typed_config):
+            # The child message reports a reserved name.
+            if name not in names.AGENT_SECRETS and not name.startswith("trust:"):
+                yield (
+                    f"references the SDS secret {name}, which gtm does not serve; name the files in "
+                    "tls_certificates or validation_context instead"
+                )
+    if isinstance(message, hcm_pb2.Rds) and message.route_config_name not in set(ListenerName):
+        yield f"references the route configuration {message.route_config_name}; use route_config instead"
 
 
 def cluster_change_error(before: cluster_pb2.Cluster, after: cluster_pb2.Cluster) -> str:
@@ -109,6 +130,11 @@ def cluster_change_error(before: cluster_pb2.Cluster, after: cluster_pb2.Cluster
         "locality_config_specifier"
     ):
         return "changes common_lb_config, which would break the traffic split between clusters"
+    outlier = after.outlier_detection
+    if outlier != before.outlier_detection and not (
+        outlier.HasField("max_ejection_percent") or outlier.always_eject_one_host.value
+    ):
+        return "would let failing endpoints keep their traffic; set outlier_detection.max_ejection_percent"
     if _protocol(before) != _protocol(after):
         return "changes the protocol; set it in the GlobalService's ports or in a DestinationRule"
     return ""

@@ -50,7 +50,7 @@ def revert_scoped_filters(
             replacements = acked_filters
         else:
             added = _filters_added_by(manager, envoy_filter_key)
-            replacements = [_fail_closed_filter(http_filter.name) for http_filter in added]
+            replacements = [fail_closed_filter(http_filter.name) for http_filter in added]
         _replace_filters(manager, envoy_filter_key, replacements)
         network_filter.typed_config.CopyFrom(pack(manager))
 
@@ -127,7 +127,7 @@ def _replace_filters(
             ].name = name  # the current virtual hosts enable it by this name
 
 
-def _fail_closed_filter(filter_name: str) -> HttpFilter:
+def fail_closed_filter(filter_name: str) -> HttpFilter:
     fault = fault_pb2.HTTPFault()
     fault.abort.http_status = HTTPStatus.SERVICE_UNAVAILABLE
     fault.abort.percentage.numerator = 100

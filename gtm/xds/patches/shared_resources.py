@@ -10,19 +10,16 @@ from dataclasses import dataclass
 from envoy.config.route.v3 import route_components_pb2, route_pb2
 
 from gtm.model.security import ServiceSecurity
-from gtm.model.telemetry import FleetTelemetry
 from gtm.policy.incremental.memo import Memo
 from gtm.xds.ir.service import Service
 from gtm.xds.patches.apply import record_applied_patches
 from gtm.xds.patches.clusters import added_clusters
-from gtm.xds.patches.listeners import added_listeners, patch_listener
+from gtm.xds.patches.listeners import added_listeners, patch_listener, patch_sample_listeners
 from gtm.xds.patches.parse import Patches
 from gtm.xds.patches.patch import Patch, PatchResults
 from gtm.xds.resource import ROUTE, Resource, resource_from_bytes
 from gtm.xds.resources.http_filters import jwt_authn_rbac
-from gtm.xds.resources.listener import listeners
 from gtm.xds.resources.names import ListenerName
-from gtm.xds.resources.route.client_locality import TaggedClientLocalities
 
 _PROTECTED_FIELDS = (
     "name",
@@ -76,9 +73,11 @@ def patch_shared_resources(
         for service in services:
             taken_domains.update(service.hosts.domains, service.hosts.attached)
     results = PatchResults()
-    results.add(
-        memo.call("", _validate_on_listeners, patches.listener_patches, jwt_policies, public_jwt_policies)
+    sampled = memo.call(
+        "", patch_sample_listeners, patches.listener_patches, jwt_policies, public_jwt_policies
     )
+    for listener_results in sampled.values():
+        results.add(listener_results)
     taken_names = {
         resource.name
         for resource in jwt_authn_rbac.build_jwks_clusters([*jwt_policies, *public_jwt_policies])
@@ -96,23 +95,6 @@ def patch_shared_resources(
         },
         results=results,
     )
-
-
-def _validate_on_listeners(
-    patches: Sequence[Patch],
-    jwt_policies: Sequence[ServiceSecurity],
-    public_jwt_policies: Sequence[ServiceSecurity],
-) -> PatchResults:
-    results, telemetry = PatchResults(), FleetTelemetry()
-    for resource in (
-        listeners.build_egress_listener("cluster", jwt_policies, telemetry),
-        listeners.build_public_listener("cluster", TaggedClientLocalities(), public_jwt_policies, telemetry),
-        listeners.build_ingress_listener(
-            "cluster", ["spiffe://domain/gateway"], jwt_policies, telemetry, accepts_plaintext=True
-        ),
-    ):
-        patch_listener(resource, patches, results)
-    return results
 
 
 def _route_config_additions(

@@ -4,6 +4,7 @@
 Also enables the scoped HTTP filters that select the service. These filters are disabled in the listener.
 """
 
+from collections import deque
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
@@ -15,6 +16,7 @@ from google.protobuf.message import Message
 
 from gtm.model.document.istio.envoy_filter import RouteMatchPart
 from gtm.xds.patches.apply import merge_patch_value, record_applied_patches, try_patch
+from gtm.xds.patches.closing import closing_patch
 from gtm.xds.patches.patch import Patch, PatchableService, PatchResults
 from gtm.xds.patches.protected_fields import (
     route_change_error,
@@ -71,7 +73,9 @@ def _patch_virtual_host(
     host = before = route_pb2.RouteConfiguration.FromString(route_config_fragment).virtual_hosts[0]
     location = f"virtual host {host.name} ({listener_name})"
     applied: list[Patch] = []
-    for patch in matching:
+    pending = deque(matching)
+    while pending:
+        patch = pending.popleft()
         if patch.operation == "REMOVE" and patch.apply_to == "VIRTUAL_HOST":
             if listener_name is not ListenerName.INGRESS:
                 results.record_applied(patch)
@@ -83,14 +87,12 @@ def _patch_virtual_host(
             results.record_rejected(patch, location, reason)
             continue
         change = partial(_apply_to_routes if patch.apply_to == "HTTP_ROUTE" else _apply_to_host, patch=patch)
-        changed = try_patch(
-            host,
-            patch,
-            location,
-            results,
-            apply_if_matching=change,
-            check_change=partial(virtual_host_change_error, before),
-        )
+        own = PatchResults()
+        check = partial(virtual_host_change_error, before)
+        changed = try_patch(host, patch, location, own, apply_if_matching=change, check_change=check)
+        results.add(own)
+        if own.rejection_reasons and not patch.is_closing and (closing := closing_patch(patch)):
+            pending.append(closing)
         if changed is not host:
             applied.append(patch)
         host = changed

@@ -89,6 +89,10 @@ def read_host_summaries(resource: Resource) -> Sequence[VirtualHostSummary]:
     return list(chain.from_iterable(map(_PARTS.__getitem__, resource.parts)))
 
 
+def summarize_part(serialised_route_config: bytes) -> Sequence[VirtualHostSummary]:
+    return _PARTS[serialised_route_config]
+
+
 def _read_part(serialised_route_config: bytes) -> tuple[VirtualHostSummary, ...]:
     return tuple(
         VirtualHostSummary(

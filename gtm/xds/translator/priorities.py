@@ -40,7 +40,7 @@ MAX_FALLBACKS = 6
 fail."""
 _FIRST_FALLBACKS = 3
 """These are always kept, because a request is retried up to three times."""
-_NEVER_SERVES = frozenset({Reason.FORCED_DOWN, Reason.FORBIDDEN})
+_NEVER_SERVES = frozenset({Reason.FORCED_DOWN, Reason.FORBIDDEN, Reason.PLAN_FAILED})
 DEFAULT_ROUTING = Routing()
 
 Priorities = Sequence[Sequence[WeightedLocality]]

@@ -11,6 +11,7 @@ from gtm.model.report import ServiceReport
 from gtm.model.security import ServiceSecurity
 from gtm.model.world import World
 from gtm.xds.ir.service import Service
+from gtm.xds.patches.closing import with_closed_connections
 from gtm.xds.patches.clusters import patch_cluster
 from gtm.xds.patches.parse import Patches
 from gtm.xds.patches.patch import Patch, PatchableService, PatchResults
@@ -87,17 +88,15 @@ def build_service_parts(
 ) -> ServiceParts:
     reports = world.services.get(declared_service.key, Map())
     exporters = frozenset(reports)
-    service = (
-        replace(declared_service, has_multi_port_endpoints=True)
-        if has_several_ports(declared_service, reports)
-        else declared_service
-    )
+    own_patches = patches.of(declared_service.key)
+    service = with_closed_connections(declared_service, own_patches)
+    if has_several_ports(service, reports):
+        service = replace(service, has_multi_port_endpoints=True)
     trusted_exporters = tuple(sorted(trust_bundles.trust_domains.keys() & exporters))
     unavailable = {
         (subset, port): clusters_without(subset, port, reports)
         for subset, port in _subsets_and_ports(service)
     }
-    own_patches = patches.of(service.key)
     if previous_parts is not None and previous_parts.service != service:
         previous_parts = None
     if previous_parts is not None and previous_parts.applied_patches == own_patches:

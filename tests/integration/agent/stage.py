@@ -216,6 +216,7 @@ class Stage:
         replica: str = "",
         spire: SpireAgentSocket | None = None,
         gateway: str = GATEWAY,
+        arguments: tuple[str, ...] = (),
     ) -> AsyncIterator[Envoy]:
         """The gateway's Envoy, or a further one that shares its ports; its identity comes from files unless
         `spire` gives it."""
@@ -238,7 +239,7 @@ class Stage:
             send_load_reports=REPORTS_LOAD,
             public_sds_socket=self.public_sds,
         )
-        envoy = await Envoy.start(self.folder / f"envoy{replica}", bootstrap, admin)
+        envoy = await Envoy.start(self.folder / f"envoy{replica}", bootstrap, admin, *arguments)
         try:
             yield envoy
         finally:

@@ -12,10 +12,12 @@ import pytest
 from google.protobuf import descriptor_pb2
 
 from gtm.model.document import Document
+from gtm.model.persistent_map import Map
+from gtm.model.world import World
 from gtm.policy.load import load_documents
+from gtm.xds.findings import gateway_findings
 from gtm.xds.nack.recovery import blamed_documents
 from gtm.xds.resource import LISTENER, ROUTE
-from gtm.xds.translator.patch_findings import patch_findings
 from tests.integration.gateways.mesh import Mesh, Site, ask
 from tests.support.envoy import Backend, eventually
 from tests.support.gateway_world import policy_document, route, service_document
@@ -395,7 +397,7 @@ async def test_typical_istio_envoy_filters_work_unchanged(
     )
     web = mesh.fleet.services[0]
     labelled = web.model_copy(update={"metadata": web.metadata.model_copy(update={"labels": {"app": "web"}})})
-    assert patch_findings([*documents, labelled]) == []
+    assert gateway_findings(World(documents=Map({each.key: each for each in (*documents, labelled)}))) == {}
     to_eu = {"shop/web": (route("us", {"eu": 100}), route("eu", {"eu": 100}))}
     try:
         mesh.publish(policies=tuple(documents), services=(labelled,), routes=to_eu)

@@ -13,6 +13,8 @@ from prometheus_client import CollectorRegistry
 from rich.console import Console
 
 from gtm.cli.commands.inspect.status import gateways_table
+from gtm.incidents.control_plane import process_incidents
+from gtm.incidents.facts import LocalProcessHealth
 from gtm.manager.outputs.sharding import ManagerShard, withheld_assignment_messages
 from gtm.manager.outputs.xds import (
     KEEP_AFTER_DISCONNECT_S,
@@ -22,6 +24,7 @@ from gtm.manager.outputs.xds import (
 )
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import Cluster
+from gtm.model.incident import IncidentSeverity
 from gtm.model.persistent_map import Map
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
@@ -97,6 +100,8 @@ def test_every_manager_reports_an_assignment_that_one_withholds():
     (message,) = withheld_assignment_messages(world, clusters_built_here={"us"})
     assert "assignment of eu is withheld" in message
     assert "m2" in message
+    (incident,) = process_incidents(World(), LocalProcessHealth(process_name="m1", errors=[message]))
+    assert incident.severity is IncidentSeverity.CRITICAL
 
 
 async def test_a_manager_builds_its_shard_and_follows_the_other_managers_coming_and_going(world):

@@ -52,14 +52,14 @@ class RingHashPart(Part):
     """Ring hash load balancing."""
 
     minimum_ring_size: int | None = Field(default=None, ge=1, le=8_388_608)
-    """Minimum number of entries in the hash ring."""
+    """Minimum number of entries in the hash ring. A change may set at most 65536."""
 
 
 class MaglevPart(Part):
     """Maglev load balancing."""
 
     table_size: int | None = Field(default=None, ge=2, le=5_000_011)
-    """Size of the lookup table. It must be a prime number."""
+    """Size of the lookup table. It must be a prime number. A change may set at most 131071."""
 
     @model_validator(mode="after")
     def _prime(self) -> Self:

@@ -10,6 +10,7 @@ from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2
 from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 
+from gtm.model.document.istio.hash_limits import MAX_MAGLEV_TABLE_SIZE, MAX_RING_SIZE
 from gtm.model.document.istio.traffic_policy import (
     ConnectionPoolPart,
     ConsistentHashPart,
@@ -115,13 +116,13 @@ def _set_consistent_hash(cluster: cluster_pb2.Cluster, hashing: ConsistentHashPa
     if hashing.maglev is not None:
         cluster.lb_policy = _EnvoyCluster.MAGLEV
         if hashing.maglev.table_size is not None:
-            cluster.maglev_lb_config.table_size.value = hashing.maglev.table_size
+            cluster.maglev_lb_config.table_size.value = min(hashing.maglev.table_size, MAX_MAGLEV_TABLE_SIZE)
         return
     cluster.lb_policy = _EnvoyCluster.RING_HASH
     ring_size = hashing.ring_hash.minimum_ring_size if hashing.ring_hash is not None else None
     size = ring_size or hashing.minimum_ring_size
     if size is not None:
-        cluster.ring_hash_lb_config.minimum_ring_size.value = size
+        cluster.ring_hash_lb_config.minimum_ring_size.value = min(size, MAX_RING_SIZE)
 
 
 def _slow_start(warmup: WarmupPart) -> cluster_pb2.Cluster.SlowStartConfig:

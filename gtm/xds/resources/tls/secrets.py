@@ -6,6 +6,7 @@ agents handle private keys, and error messages never include one.
 """
 
 from collections.abc import Mapping, Sequence
+from functools import lru_cache
 
 from envoy.config.core.v3 import config_source_pb2
 from envoy.config.listener.v3 import listener_pb2
@@ -15,6 +16,7 @@ from envoy.extensions.transport_sockets.tls.v3 import (
     tls_pb2,
     tls_spiffe_validator_config_pb2,
 )
+from google.protobuf import any_pb2
 
 from gtm.xds.resource import SECRET, Resource, make_resource
 from gtm.xds.resources.names import PUBLIC_CERTIFICATE, PUBLIC_SDS
@@ -87,3 +89,23 @@ def _external_sds_config(secret_name: str) -> secret_pb2.SdsSecretConfig:
         initial_fetch_timeout=proto_duration(SDS_FETCH_TIMEOUT_S),
     )
     return secret_pb2.SdsSecretConfig(name=secret_name, sds_config=source)
+
+
+def tls_secrets(socket_config: any_pb2.Any) -> tuple[str, ...]:
+    return _secret_names_in(socket_config.type_url, socket_config.value)
+
+
+@lru_cache(maxsize=1 << 12)
+def _secret_names_in(type_url: str, serialised_tls_context: bytes) -> tuple[str, ...]:
+    """Return a transport socket's secret names. Cached, because a peer's services share its socket."""
+    names: list[str] = []
+    for context_type in (tls_pb2.UpstreamTlsContext, tls_pb2.DownstreamTlsContext):
+        if type_url.endswith(f"/{context_type.DESCRIPTOR.full_name}"):
+            common = context_type.FromString(serialised_tls_context).common_tls_context
+            pairs = common.tls_certificate_sds_secret_configs
+            names += [pair.name for pair in pairs if not is_external_sds_secret(pair)]
+            if common.HasField("validation_context_sds_secret_config"):
+                names.append(common.validation_context_sds_secret_config.name)
+            if name := common.combined_validation_context.validation_context_sds_secret_config.name:
+                names.append(name)
+    return tuple(names)

@@ -237,6 +237,18 @@ def test_a_wrong_clock_and_an_identity_that_is_kept_are_told(world: World) -> No
     assert "uses the previous one: bundle.pem: expired" in alarm
 
 
+def test_gateways_whose_assignment_is_withheld_are_not_synced(world: World) -> None:
+    status = GatewayStatus(connected=True, applied_digest="a", wanted_digest="a", assignment="last")
+    manager = replace(world.heartbeats["eu"], roles=("manager",), withheld_assignments=("eu",))
+    withheld = world.evolve(
+        heartbeats=world.heartbeats.set("m2", manager),
+        gateways=Map({name: Map({"gw": status}) for name in ("eu", "us")}),
+    )
+    eu, us = fleet.gateway_views(withheld, {"eu": "last"})
+    assert (eu["state"], eu["why"]) == ("PENDING", "manager m2 withholds its configuration")
+    assert "withholds" not in us["why"]
+
+
 @pytest.mark.parametrize(
     ("since_s", "state"), [(NOW - 1, "SYNCED"), (NOW - 5, "PENDING"), (NOW - 40, "PENDING")]
 )
