@@ -5,7 +5,7 @@
     undone   -> recovered | not-recovered | recovery-unknown
 
 Invariant: a change is undone only from `watching`, within its window, and on evidence that blames no other
-change. `passed` and `recovered` need successful calls.
+change. `passed` needs successful calls, and `recovered` needs the undo itself to pass.
 """
 
 from collections.abc import Sequence
@@ -53,7 +53,10 @@ def advance(
     undo = next((each for each in changes if each.record == change.undone_by), None)
     if undo is None:
         return UndoStep(UndoState.RECOVERY_UNKNOWN, "the undo was itself rolled back")
-    verdict = judge(world, plan, undo, services=change.broken_services or None)
+    # The undo must harm no other service, and their calls must not pass for those of the broken ones.
+    verdict = judge(world, plan, undo)
+    if verdict.verdict is Verdict.PASSED and change.broken_services:
+        verdict = judge(world, plan, undo, services=change.broken_services)
     return decide(
         change, Observation(age_s=world.calendar.age_s(undo.plan_time, world.clock), verdict=verdict)
     )
@@ -96,7 +99,7 @@ def _decide_recovery(seen: Observation) -> UndoStep | None:
     if seen.age_s < RECOVERY_WINDOW_S:
         return None
     if verdict.verdict is Verdict.BROKEN or verdict.cause is UnknownCause.FAILURES:
-        return UndoStep(UndoState.NOT_RECOVERED, f"calls to {names} still fail", verdict.services)
+        return UndoStep(UndoState.NOT_RECOVERED, f"after the undo, {verdict.detail}")
     return UndoStep(UndoState.RECOVERY_UNKNOWN, verdict.detail)
 
 

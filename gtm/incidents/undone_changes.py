@@ -5,6 +5,7 @@ from collections.abc import Iterator, Sequence
 
 from gtm.incidents.change_verdict import Verdict, judge
 from gtm.incidents.wording import abbreviate_names, as_sentence
+from gtm.model.ids import ServiceName
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan
 from gtm.model.recent_changes import ChangeSource, RecentChange, UndoState
@@ -23,27 +24,32 @@ _OUTCOMES = {
 def undo_incidents(world: World, plan: RoutingPlan, changes: Sequence[RecentChange]) -> Iterator[Incident]:
     """Yield an incident for each recent undo. It is critical while a failed undo leaves calls failing."""
     for change in changes:
-        if not change.broken_services or (change.undo_state is UndoState.NOT_UNDONE and change.undone_by):
+        is_rejected = change.undo_state is UndoState.NOT_UNDONE
+        if not (change.undo_state in _OUTCOMES or (is_rejected and not change.undone_by)):
             continue
-        has_failed = change.undo_state in (UndoState.NOT_UNDONE, UndoState.NOT_RECOVERED)
-        is_failing = has_failed and (
-            judge(world, plan, change, services=change.broken_services).verdict is Verdict.BROKEN
-        )
-        if is_failing or world.clock - change.plan_time < SHOWN_S:
-            yield _incident(change, has_failed=has_failed, is_failing=is_failing)
+        has_failed = is_rejected or change.undo_state is UndoState.NOT_RECOVERED
+        watched = [each for each in changes if each.record in (change.record, change.undone_by)]
+        judgements = [judge(world, plan, each) for each in watched if has_failed]
+        broken = [each for each in judgements if each.verdict is Verdict.BROKEN]
+        if broken or world.clock - change.plan_time < SHOWN_S:
+            services = sorted({*change.broken_services, *(name for each in broken for name in each.services)})
+            yield _incident(change, services, has_failed=has_failed, is_failing=bool(broken))
 
 
-def _incident(change: RecentChange, *, has_failed: bool, is_failing: bool) -> Incident:
+def _incident(
+    change: RecentChange, services: Sequence[ServiceName], *, has_failed: bool, is_failing: bool
+) -> Incident:
     kind = "undo-failed" if has_failed else "change-undone"
-    names = abbreviate_names(change.broken_services)
-    subject = f"{names}: record {change.record} by {change.author} broke its calls"
+    names, record = abbreviate_names(change.broken_services), f"record {change.record} by {change.author}"
+    subject = f"{names}: {record} broke its calls" if names else f"{record} failed clients"
     effect = _OUTCOMES.get(change.undo_state or UndoState.UNDONE, "The change was not undone.")
     reaction = f"Record {change.undone_by} undid the change of {abbreviate_names(change.resources)}."
     if change.undo_state is UndoState.NOT_UNDONE:
         summary, reaction = f"{subject}, and could not be undone", as_sentence(change.undo_detail)
-        next_step = f"Run `gtm rollback {change.record} --dry-run` to see what prevents the undo."
+        next_step = f"{change.remedy}."
     elif has_failed:
         summary = f"{subject}, and undoing it did not help"
+        reaction += f" {as_sentence(change.undo_detail)}" if change.undo_detail else ""
         next_step = "Run `gtm audit` to look for another change."
     else:
         summary = f"{subject}, and was undone"
@@ -57,7 +63,7 @@ def _incident(change: RecentChange, *, has_failed: bool, is_failing: bool) -> In
         severity=IncidentSeverity.CRITICAL if is_failing else IncidentSeverity.WARNING,
         started_s=change.plan_time,
         summary=summary,
-        services=change.broken_services,
+        services=tuple(services),
         effect=effect,
         reaction=reaction,
         next_step=next_step,

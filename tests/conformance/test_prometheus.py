@@ -160,6 +160,8 @@ def check_panels(tmp_path, series, expected, restriction=""):
     {
         "no route": (404, "NR", 0, False, 0.75),
         "denied": (403, "-", 0, False, 0.75),
+        "a denied gRPC call": (200, "-", 0, False, 0.75),
+        "a redirect": (301, "-", 0, False, 0),
         "no healthy endpoint": (503, "UH", 0, True, 0.75),
         "a timeout": (504, "UT", 1, True, 0.75),
         "cut after its headers": (200, "UT", 1, True, 0.75),

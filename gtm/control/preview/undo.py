@@ -17,21 +17,30 @@ from gtm.routing.calls import change_samples, uncounted_clusters
 
 def losses_in_use(
     world: World,
+    record: int,
     documents_to_write: Sequence[Document],
     keys_to_delete: Collection[DocumentKey],
     current_plan: RoutingPlan | None = None,
     observe_by_default: bool = False,
 ) -> list[str]:
-    """Return a clause for each loss of a name that clients may use, or of a destination that may serve."""
+    """Return a clause for each loss of a name that clients may use, or of a destination that may serve.
+
+    The writes and deletions are the undo of the audit record `record`.
+    """
     steps = preview(world, documents_to_write, keys_to_delete, current_plan, observe_by_default)
     unused = _unused_names(world)
-    return [describe_loss(loss) for step in steps for loss in step.losses if _is_in_use(world, loss, unused)]
+    return [
+        describe_loss(loss)
+        for step in steps
+        for loss in step.losses
+        if _is_in_use(world, record, loss, unused)
+    ]
 
 
-def _is_in_use(world: World, loss: Loss, unused_names: set[DnsName]) -> bool:
+def _is_in_use(world: World, record: int, loss: Loss, unused_names: set[DnsName]) -> bool:
     if unused_names.issuperset(loss.hosts):
         return False
-    return loss.kind is LossKind.DNS_ANSWERS or _may_serve_calls(world, loss.service)
+    return loss.kind is LossKind.DNS_ANSWERS or _may_serve_calls(world, record, loss.service)
 
 
 def _unused_names(world: World) -> set[DnsName]:
@@ -48,10 +57,10 @@ def _unused_names(world: World) -> set[DnsName]:
     return {name for name in names if not f".{name}".endswith(served_elsewhere)}
 
 
-def _may_serve_calls(world: World, service: ServiceName) -> bool:
+def _may_serve_calls(world: World, record: int, service: ServiceName) -> bool:
     if uncounted_clusters(world):
         return True
-    if samples := [sample for _, sample in change_samples(world) if sample.service == service]:
-        newest = max(sample.record for sample in samples)
-        return any(sample.successes for sample in samples if sample.record == newest)
+    samples = [each for _, each in change_samples(world) if each.service == service and each.record >= record]
+    if samples:
+        return any(sample.successes for sample in samples)
     return requests_per_second(world, {service}).get(service, 0.0) > 0

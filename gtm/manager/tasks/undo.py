@@ -96,7 +96,7 @@ async def _undo(manager: Manager, record: int, step: UndoStep, guard: _Guard) ->
             return UndoStep(UndoState.UNKNOWN, f"record {prepared.undone_by} reversed it before a verdict")
         if not (obstacles := prepared.failed_checks):
             if harm := await _harm_of(manager, prepared):
-                names = abbreviate_names(step.broken_services)
+                names = abbreviate_names(step.broken_services) or "those clients"
                 fix = f"Correct only the part of record {record} that affects {names}"
                 return UndoStep(
                     UndoState.NOT_UNDONE, f"{step.detail}, but {harm}. {fix}", step.broken_services
@@ -121,6 +121,7 @@ async def _harm_of(manager: Manager, prepared: PreparedRollback) -> str:
         losses = await asyncio.to_thread(
             losses_in_use,
             manager.world,
+            prepared.record,
             prepared.plan.documents_to_write,
             prepared.plan.keys_to_delete,
             manager.plan,

@@ -48,7 +48,7 @@ def with_nodes(world, *unqueried_by_node):
 )
 def test_a_new_name_stays_unless_no_client_asked_for_it(unqueried_by_node, is_in_use):
     world = with_nodes(with_host(NEW_HOST), *unqueried_by_node).evolve(**SUCCESSES)
-    losses = losses_in_use(world, [ORIGINAL], [])
+    losses = losses_in_use(world, 1, [ORIGINAL], [])
     assert bool(losses) is is_in_use
     assert (f"{NEW_HOST} would lose its DNS answers" in str(losses)) is is_in_use
 
@@ -64,7 +64,7 @@ def test_a_name_that_other_servers_answer_too_may_be_in_use(server):
         ),
     }[server]
     world = with_nodes(with_changes_applied(with_host(NEW_HOST), [other]), (NEW_HOST,))
-    assert NEW_HOST in str(losses_in_use(world, [ORIGINAL], []))
+    assert NEW_HOST in str(losses_in_use(world, 1, [ORIGINAL], []))
 
 
 @rows(
@@ -82,7 +82,7 @@ def test_a_name_that_other_servers_answer_too_may_be_in_use(server):
 )
 def test_a_new_destination_stays_if_its_service_may_serve_calls(state, is_in_use):
     world = with_nodes(with_host("web.elsewhere.test")).evolve(**state)
-    assert ("would lose its destination" in str(losses_in_use(world, [ORIGINAL], []))) is is_in_use
+    assert ("would lose its destination" in str(losses_in_use(world, 1, [ORIGINAL], []))) is is_in_use
 
 
 def test_an_undo_that_takes_nothing_away_is_safe():
@@ -90,4 +90,4 @@ def test_an_undo_that_takes_nothing_away_is_safe():
         "VirtualService", "hosts: [web], http: [{timeout: 1ms, route: [{destination: {host: web}}]}]"
     )
     world = with_nodes(with_changes_applied(BASE, [route])).evolve(**SUCCESSES)
-    assert losses_in_use(world, [], [route.key]) == []
+    assert losses_in_use(world, 1, [], [route.key]) == []
