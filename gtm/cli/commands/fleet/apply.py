@@ -152,10 +152,8 @@ async def apply(
         accepted_causes=frozenset(accept or ()),
     )
     fleet = await _load_fleet(file, manager_set, agent_set)
-    if render and forget:
-        raise ConfigError(["--forget: --render changes no cluster; first run the command without --render"])
     if render:
-        await _render(fleet, render, dry_run=dry_run, build=build)
+        await _render(fleet, render, options, build=build)
         return
     if resources_out:
         _check_resources_out_path(resources_out, file)
@@ -253,8 +251,10 @@ def _reachable_first(fleet: FleetFile, down_clusters: DownClusters) -> FleetFile
     return fleet.model_copy(update={"clusters": tuple(clusters)})
 
 
-async def _render(fleet: FleetFile, directory: Path, *, dry_run: bool, build: bool) -> None:
-    if dry_run:
+async def _render(fleet: FleetFile, directory: Path, options: FleetApplyOptions, *, build: bool) -> None:
+    if options.forgotten_clusters:
+        raise ConfigError(["--forget: --render changes no cluster; first run the command without --render"])
+    if options.dry_run:
         raise ConfigError(["--render: cannot be combined with --dry-run; it changes no cluster"])
     if build:
         raise ConfigError(["--render: cannot be combined with --build; it only writes files"])
