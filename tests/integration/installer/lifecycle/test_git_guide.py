@@ -138,7 +138,7 @@ async def _prune(team):
         await _until_reason(team, "us", "Accepted", name)
     await team.run("git rm apps/offers.yaml")
     await team.commit("eu", "us")
-    digest = (await team.until_output("gtm status", r"confirm-deletion:\W*([0-9a-f]{12})"))[1]
+    digest = await _until_held(team)
     await _commit_ttl(team, "9s", "eu", "us")
     await _until_reason(team, "us", "Accepted")
     assert set(offers) <= set(re.findall(r"offer-\d", await team.run("gtm get GlobalService")))
@@ -174,8 +174,7 @@ async def _forget_the_cluster(team):
     await team.until_rolled_out("us")
     await _until_copy_is_gone(team, "eu", synced_by="us")
     await team.follow("--forget eu")
-    held = r"(?s)deletion (\w{12}) is held: GlobalService/store/retired"
-    digest = (await team.until_output("gtm status", held))[1]
+    digest = await _until_held(team)
     patch = re.sub(r'(confirm-deletion: )"\w+"', rf'\1"{digest}"', team.read("kustomization.yaml"))
     team.write("kustomization.yaml", patch)
     await team.commit("us")
@@ -284,6 +283,11 @@ async def _until_copy_is_gone(team, cluster_name, *, synced_by):
     """gtm rejects the removal until its sync has seen the commit."""
     without_copy = rf'(?s)^(?!.*"{synced_by}\W+digest).*exit code 0$'
     await team.until_output(f"gtm get Cluster {cluster_name} -o yaml", without_copy)
+
+
+async def _until_held(team):
+    """Return the digest of the held deletion."""
+    return (await team.until_output("gtm status", r"confirm-deletion:\W*([0-9a-f]{12})"))[1]
 
 
 async def _until_healthy(team):
