@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Health checks and failover time for 300 hosts behind the ingresses of three clusters.
 
-    python -m tests.benchmarks.ingress_hosts [--hosts 300] [--seconds 20]
+    python -m tests.benchmarks.ingress_hosts [--hosts 300] [--seconds 20] [--only separate]
 
 Each host has its own namespace, and in each cluster an exported Ingress and one pod. The hosts share one load
 balancer in each cluster, or have their own. The control is a fleet with one host. All timings are gtm's
@@ -21,6 +21,8 @@ import time
 from collections import Counter
 from pathlib import Path
 
+import uvloop
+
 from tests.support.own_ingress_app import EU_FIRST, App
 from tests.support.own_ingress_fleet import CLUSTERS, running_fleet, zone
 from tests.support.waiting import until_answered
@@ -28,6 +30,8 @@ from tests.support.waiting import until_answered
 ORIGIN = "hosts.test"
 TARGET = 1.5
 DEADLINE_S = 300
+QUERIES_PER_BATCH = 50
+ROWS = ("shared", "separate")
 
 
 async def deploy(fleet, hosts, is_shared):
@@ -48,12 +52,20 @@ async def deploy(fleet, hosts, is_shared):
 
 
 async def until_all_answered(fleet, balancer_by_host):
-    """Query one host until it is right, and then the next, so that the queries take little CPU from gtm."""
-    remaining = list(balancer_by_host.items())
+    """Query one host until it is right, so that the queries take little CPU from gtm. Then query a batch.
+
+    The load balancers keep this loop busy, so single queries would add their own time to the failover.
+    """
+    remaining = list(balancer_by_host)
+
+    async def is_answered(host):
+        return (await fleet.answers(host)).keys() == {balancer_by_host[host]}
 
     async def are_answered():
-        while remaining and (await fleet.answers(remaining[-1][0])).keys() == {remaining[-1][1]}:
-            remaining.pop()
+        while remaining and await is_answered(remaining[0]):
+            batch = remaining[:QUERIES_PER_BATCH]
+            results = zip(batch, await asyncio.gather(*map(is_answered, batch)), strict=True)
+            remaining[:QUERIES_PER_BATCH] = [host for host, is_right in results if not is_right]
         return not remaining
 
     await until_answered(are_answered, DEADLINE_S, pause_s=0.05)
@@ -74,8 +86,10 @@ async def check_rates(balancers, seconds):
 
 async def measure(hosts, is_shared, seconds):
     with tempfile.TemporaryDirectory() as directory:
-        async with running_fleet(Path(directory), witness={}) as fleet:
+        async with running_fleet(Path(directory), witness={}, with_agents=False) as fleet:
             by_host = await deploy(fleet, hosts, is_shared)
+            # Earlier, their checks and the plan for each new host would take the CPU from the deployment.
+            await fleet.start_agents()
             first, second = ({host: row[index] for host, row in by_host.items()} for index in (0, 1))
             balancers = {balancer for row in by_host.values() for balancer in row}
 
@@ -99,13 +113,12 @@ async def measure(hosts, is_shared, seconds):
     return failover_s
 
 
-def ratios(hosts=300, seconds=20):
+def ratios(hosts=300, seconds=20, rows=ROWS):
     _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
     resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
-    control_s = asyncio.run(measure(1, True, seconds))
+    control_s = uvloop.run(measure(1, True, seconds))
     return {
-        "ingress_shared": asyncio.run(measure(hosts, True, seconds)) / control_s,
-        "ingress_separate": asyncio.run(measure(hosts, False, seconds)) / control_s,
+        f"ingress_{row}": uvloop.run(measure(hosts, row == "shared", seconds)) / control_s for row in rows
     }
 
 
@@ -113,8 +126,9 @@ def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--hosts", type=int, default=300)
     parser.add_argument("--seconds", type=float, default=20, help="how long to count the checks")
+    parser.add_argument("--only", choices=ROWS, help="run only this row and the control")
     options = parser.parse_args()
-    result = ratios(options.hosts, options.seconds)
+    result = ratios(options.hosts, options.seconds, [options.only] if options.only else ROWS)
     print(json.dumps(result))
     return int(max(result.values()) > TARGET)
 

@@ -215,7 +215,7 @@ async def _start_cluster(stack: AsyncExitStack, name: str) -> Cluster:
 
 
 @asynccontextmanager
-async def running_fleet(directory: Path, witness: dict) -> AsyncIterator[Fleet]:
+async def running_fleet(directory: Path, witness: dict, *, with_agents: bool = True) -> AsyncIterator[Fleet]:
     """Run a fleet that exports nothing yet. `witness` holds the witness settings of all processes."""
     async with AsyncExitStack() as stack:
         stack.enter_context(own_network())
@@ -224,5 +224,5 @@ async def running_fleet(directory: Path, witness: dict) -> AsyncIterator[Fleet]:
             starting = {name: group.create_task(_start_cluster(stack, name)) for name in CLUSTERS}
         fleet = Fleet(directory, etcd, {name: task.result() for name, task in starting.items()}, witness)
         stack.push_async_callback(fleet.close)
-        await asyncio.gather(fleet.start(), fleet.start_agents())
+        await (asyncio.gather(fleet.start(), fleet.start_agents()) if with_agents else fleet.start())
         yield fleet
