@@ -72,7 +72,7 @@ class OutageMonitor:
 
     async def _check_until_connected(self) -> None:
         # The witness skips its own site, and in a large fleet most other clusters.
-        probes = LocalGatewayProbes(self._name, self._timing, {})
+        probes = LocalGatewayProbes(self._name, self._timing, {}, self._witness.checker.take_probe_turn)
         rounds = 0
         while not self._is_etcd_connected():
             cycle = self._get_cycle()

@@ -19,7 +19,7 @@ from gtm.model.vote import WitnessHeartbeat
 from gtm.monitor.checks.checker import timeout_reason
 from gtm.monitor.checks.runner import CheckRun
 from gtm.monitor.checks.settings import CheckSettings
-from gtm.monitor.checks.shared_failure import ConnectFailure, ConnectHistory
+from gtm.monitor.checks.shared_failure import ConnectFailure, ConnectHistory, ConnectStreak
 from gtm.monitor.witness.settings import WitnessTiming
 from gtm.monitor.witness.target_checker import TargetChecker
 from gtm.monitor.witness.votes import ClusterProbeTally, WitnessProbeResult, apply_probe_round, restore_tally
@@ -159,11 +159,13 @@ class Checker(Witness):
         self._targets._update(store.world, None)
         self._due_s = dict.fromkeys(self._targets._scheduler._targets, now_s)
         self._results = {}
-        self._histories = defaultdict(ConnectHistory)
+        self._histories, self._members = defaultdict(ConnectHistory), defaultdict(list)
         for target in self._targets._scheduler._targets.values():
             for address, checked in target.addresses.items():
                 history = self._histories[address, target.spec.port]
-                checked.connect_streak = history.join(checked, checked.check.interval, checked.check.timeout)
+                timing = checked.check.interval, checked.check.timeout
+                checked.connect_streak = history.streaks.setdefault(timing, ConnectStreak())
+                self._members[checked.connect_streak].append(checked)
         self.vote = None
 
     def step(self, now_s, conditions):
@@ -184,7 +186,7 @@ class Checker(Witness):
 
     def _share_failure(self, history, failure, now_s):
         for streak in history.record_failure(failure, now_s):
-            for checked in streak.members:
+            for checked in self._members[streak]:
                 self._targets._scheduler._share_failure(checked, failure)
 
     def _start_check(self, key, check, address, port, now_s, conditions):

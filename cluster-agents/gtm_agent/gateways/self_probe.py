@@ -45,13 +45,8 @@ class SelfProbe:
         self._gateways = get_gateways
         self._cluster_identity = identity_with_gateway_bundle
         self._on_change = on_change
-        # The probes need no gap, because there are few targets and their round-trip times are unused.
-        self._prober = Prober(
-            control_identity,
-            TIMEOUT_S,
-            gap_between_probes_s=0,
-            gateways_to_inspect=gateways_with_sds_secret,
-        )
+        # The probes take no turns, because there are few targets and their round-trip times are unused.
+        self._prober = Prober(control_identity, TIMEOUT_S, gateways_to_inspect=gateways_with_sds_secret)
         self.certificates = self._prober.certificates
         """Only a handshake shows the certificate that Envoy gets from an external SDS server."""
         self._bundle: Bundle | None = None

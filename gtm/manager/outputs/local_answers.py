@@ -250,7 +250,9 @@ class LocalCheckTracker:
         witness.checker.saved_votes = {
             ServiceKey.parse(key): vote for key, vote in self.results.votes.items()
         }
-        self._gateway_probes = LocalGatewayProbes(node_name, settings, self.results.gateways)
+        self._gateway_probes = LocalGatewayProbes(
+            node_name, settings, self.results.gateways, witness.checker.take_probe_turn
+        )
         self._store_outage = WitnessQuorumOutage(2 * settings.heartbeat_interval_s)
         self._outage_by_cluster = {
             cluster: WitnessQuorumOutage(self._store_outage.max_recovery_grace_s)

@@ -21,7 +21,7 @@ from typing import Generic, TypeVar
 from gtm.health.hysteresis import ProbeState, ProbeTable, RiseFallThresholds, confirm
 from gtm.model.document.health_check import HealthCheck
 from gtm.model.ids import MonotonicTime
-from gtm.monitor.checks.shared_failure import FailureCount
+from gtm.monitor.checks.shared_failure import ConnectStreak
 from gtm.monitor.checks.target import AddressHealth
 
 _MAX_EXTRA_CHECKS = 2
@@ -46,7 +46,7 @@ class CheckedAddress(Generic[Key]):
     check: HealthCheck
     group: "dict[CheckedAddress[Key], None]"
     """The addresses that fail and recover with this one, including itself."""
-    connect_streak: FailureCount = field(default_factory=FailureCount)
+    connect_streak: ConnectStreak = field(default_factory=ConnectStreak)
     has_old_pass: bool = False
     local_error: str = ""
     is_proven: bool = False

@@ -16,7 +16,7 @@ from gtm.model.check_failure import CheckFailure, FailureKind
 from gtm.model.document.health_check import MAX_BODY_BYTES, HealthCheck
 from gtm.monitor.checks.allow_list import why_outside_allow_list
 from gtm.monitor.checks.connection import CLIENT_CERTIFICATE_REQUIRED, Connection
-from gtm.monitor.checks.deadline import TIMER_SLACK_S, StallMeter
+from gtm.monitor.checks.deadline import TIMER_SLACK_S, stall_meter
 from gtm.monitor.checks.handshake_window import HandshakeWindow
 from gtm.monitor.checks.http import encode_request, require_expected, send_request
 from gtm.monitor.checks.http_response import ResponseReader
@@ -52,7 +52,6 @@ class SharedCheckResources:
         self.settings = access_settings
         self.user_agent = user_agent
         self.secrets = SecretFiles(access_settings.secrets_dir)
-        self.stalls = StallMeter()
         self.certificates = SeenCertificates()
         self.handshakes_per_s = 0.0
         # Hanging targets must leave descriptors for the process's store and listeners.
@@ -222,15 +221,15 @@ class AddressChecker:
             self._handshakes.leave(self)
 
     async def _attempt(self, send_check: Callable[[list[tuple[str, str]]], Awaitable[None]]) -> str | None:
-        checker = self._checker
+        checker, stalls = self._checker, stall_meter()
         if checker.free_connections <= 0:
             raise LocalCheckError(NO_DESCRIPTORS)
         headers = self._headers()
-        long_stalls_before = checker.stalls.long_stalls
+        long_stalls_before = stalls.long_stalls
         checker.free_connections -= 1
         self.connect_failure = connect_failure = None
         try:
-            async with checker.stalls.timeout(self._check.timeout, self._is_connection_overdue):
+            async with stalls.timeout(self._check.timeout, self._is_connection_overdue):
                 await send_check(headers)
         except CheckFailedError as error:
             reason: str = error.failure
@@ -252,7 +251,7 @@ class AddressChecker:
             checker.free_connections += 1
             self._tcp_response.clear()
             self._connecting = None
-        if checker.stalls.long_stalls != long_stalls_before:
+        if stalls.long_stalls != long_stalls_before:
             raise LocalCheckError("the process stalled during the check")
         self.connect_failure = connect_failure
         return reason

@@ -15,13 +15,16 @@ STALL_S = 1.0
 """After a stall this long, a server may have given up on the connection."""
 TIMER_SLACK_S = 0.002
 _TICK_S = 0.02
+_MAX_BACKLOG_PER_STALL_S, _MAX_BACKLOG_S = 5.0, 30.0
 
 
 class StallMeter:
-    """Adds up the time for which the event loop ran late. It ticks only while a timeout is running."""
+    """Adds up the time for which the event loop ran late. It ticks while it has a timeout or a backlog."""
 
     def __init__(self) -> None:
         self.long_stalls = 0
+        self.backlog_s = 0.0
+        """The recent stalls, minus the responsive time. It grows while timeouts take over twice as long."""
         self._stalled_s = 0.0
         self._due_at = 0.0
         self._active_timeouts = 0
@@ -47,7 +50,7 @@ class StallMeter:
     def stop_measuring(self, loop: asyncio.AbstractEventLoop) -> None:
         self._active_timeouts -= 1
         self.responsive_time(loop)
-        if self._timer and not self._active_timeouts:
+        if self._timer and not (self._active_timeouts or self.backlog_s):
             self._timer.cancel()
             self._timer = None
 
@@ -57,6 +60,7 @@ class StallMeter:
         if (late_s := now - self._due_at) > _TICK_S:
             self._stalled_s += late_s
             self._due_at = now
+            self.backlog_s = min(self.backlog_s + min(late_s, _MAX_BACKLOG_PER_STALL_S), _MAX_BACKLOG_S)
             if late_s >= STALL_S:
                 self.long_stalls += 1
                 _log.warning("health_checks_stalled", seconds=round(late_s, 1))
@@ -68,7 +72,9 @@ class StallMeter:
 
     def _tick(self, loop: asyncio.AbstractEventLoop) -> None:
         self.responsive_time(loop)
-        self._schedule(loop)
+        self.backlog_s, self._timer = max(0.0, self.backlog_s - _TICK_S), None
+        if self._active_timeouts or self.backlog_s:
+            self._schedule(loop)
 
 
 class _Timeout:
@@ -112,4 +118,5 @@ _meters = WeakKeyDictionary[asyncio.AbstractEventLoop, StallMeter]()
 
 def stall_meter() -> StallMeter:
     """Return the running event loop's meter, so that any number of timeouts share one timer."""
-    return _meters.setdefault(asyncio.get_running_loop(), StallMeter())
+    loop = asyncio.get_running_loop()
+    return _meters.get(loop) or _meters.setdefault(loop, StallMeter())

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Notices that checks keep starting late. It does no IO."""
+"""Notices that checks keep starting late, or that stalls keep extending their timeouts. It does no IO."""
 
 import math
 
@@ -8,6 +8,7 @@ from gtm.model.vote import LateChecks
 
 WINDOW_S = 10.0
 _MIN_WAIT_S = 1.0
+_MAX_BACKLOG_S = 20.0
 
 
 class LatenessMeter:
@@ -15,10 +16,11 @@ class LatenessMeter:
 
     def __init__(self) -> None:
         self._first_late_at = self._last_late_at = -math.inf
-        self._waited_s = self._interval_s = 0.0
+        self._waited_s = self._interval_s = self._latest_interval_s = 0.0
 
     def record(self, waited_s: float, interval_s: float, now: MonotonicTime) -> bool:
         """Record how long a due check waited for its start, and return whether it is late."""
+        self._latest_interval_s = interval_s
         if waited_s < interval_s or waited_s < _MIN_WAIT_S:
             return False
         if now - self._last_late_at > WINDOW_S:
@@ -28,7 +30,11 @@ class LatenessMeter:
             self._waited_s, self._interval_s = waited_s, interval_s
         return True
 
-    def report(self, now: MonotonicTime) -> LateChecks | None:
+    def report(self, now: MonotonicTime, stall_backlog_s: float) -> LateChecks | None:
+        if stall_backlog_s > _MAX_BACKLOG_S:
+            return LateChecks(
+                interval_s=self._latest_interval_s, fitting_interval_s=math.ceil(stall_backlog_s)
+            )
         if now - self._last_late_at > WINDOW_S or self._last_late_at - self._first_late_at < WINDOW_S:
             return None
         return LateChecks(interval_s=self._interval_s, fitting_interval_s=math.ceil(self._waited_s))

@@ -6,7 +6,8 @@ The checks of an address are spread evenly over their interval, so that they sta
 A process that is short of CPU starts its checks late, so that they do not pile up and stall its loop. Due
 checks wait in one queue for each address, port, interval and timeout, and the queues take turns. Every
 address therefore keeps getting attempts to connect, however late its single checks are. The queues with a
-check that is about to fail go first, with three quarters of the starts.
+check that is about to fail go first, with three quarters of the starts. Requests to ingresses take turns with
+the queues. Gateway probes have starts of their own, because a failover waits for whole rounds of them.
 
 First checks start faster than later ones, so they may run into a rate limit. A first bad response therefore
 decides only if the server passes no check at all. Otherwise the next check, at the usual pace, replaces it.
@@ -16,7 +17,7 @@ import asyncio
 import heapq
 import math
 from collections import deque
-from collections.abc import Callable, Coroutine, Hashable
+from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from functools import partial
 from random import SystemRandom
@@ -24,14 +25,15 @@ from typing import Generic, Literal, NamedTuple, TypeVar
 
 from gtm.model.vote import LateChecks
 from gtm.monitor.checks.checker import AddressChecker, HttpResult, SharedCheckResources, request_identity
+from gtm.monitor.checks.deadline import stall_meter
 from gtm.monitor.checks.handshake_window import HUNG_S, HandshakeWindow
 from gtm.monitor.checks.lateness import LatenessMeter
-from gtm.monitor.checks.shared_failure import ConnectFailure
+from gtm.monitor.checks.shared_failure import ConnectFailure, ConnectHistory, ConnectStreak
 from gtm.monitor.checks.target import CheckTarget, LocalCheckError
 
 _STARTS_PER_ITERATION = 16
 _URGENT_STARTS_PER_ITERATION = 12
-_TLS_COST = 4
+TLS_COST = 4
 """A TLS check counts as this many starts."""
 _BATCHES_PER_INTERVAL = 100
 """Checks start in batches, because a process that wakes for each check runs with cold CPU caches."""
@@ -66,11 +68,10 @@ class CheckRun(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class _Server(Generic[Subscriber]):
-    """An address and port."""
+class _Server(ConnectHistory["_Queue[Subscriber]"], Generic[Subscriber]):
+    """An address and port. Its `streaks` are its queues."""
 
     handshakes: HandshakeWindow = field(default_factory=HandshakeWindow)
-    queues: "dict[tuple[float, float], _Queue[Subscriber]]" = field(default_factory=dict)
     passed_at: float = -math.inf
     first_checks: "set[SharedCheck[Subscriber]]" = field(default_factory=set)
     """The checks that have yet to end for the first time."""
@@ -78,18 +79,20 @@ class _Server(Generic[Subscriber]):
     """The first bad responses, until `first_checks` is empty."""
 
 
-class SingleRequest(NamedTuple):
-    """A request whose time another policy has chosen. It takes its turn like a queue of checks."""
+class _SingleTurn(NamedTuple):
+    """A request whose time another policy has chosen."""
 
-    send: Callable[[], Coroutine[None, None, None]]
-    uses_tls: bool
+    may_start: asyncio.Event
+    cost: int
 
 
 @dataclass(slots=True, eq=False)
-class _Queue(Generic[Subscriber]):
+class _Queue(ConnectStreak, Generic[Subscriber]):
+    """The checks of a server with one interval and timeout. They share their failures to connect."""
+
     server: _Server[Subscriber]
     due: "deque[SharedCheck[Subscriber]]" = field(default_factory=deque)
-    check_count: int = 0
+    subscribers: dict[Subscriber, None] = field(default_factory=dict)
     about_to_fail: "set[SharedCheck[Subscriber]]" = field(default_factory=set)
 
 
@@ -141,8 +144,7 @@ class SharedCheck(Generic[Subscriber]):
 class CheckRunner(Generic[Subscriber]):
     """Runs checks as tasks of `group` while they have subscribers, and passes each outcome to `on_run`.
 
-    `on_run` returns whether the check is about to fail. `poll` returns the single requests that are due, and
-    is called at the time that `poll_at` last named.
+    `on_run` returns whether the check is about to fail.
     """
 
     def __init__(
@@ -152,12 +154,10 @@ class CheckRunner(Generic[Subscriber]):
         on_run: Callable[[SharedCheck[Subscriber], CheckRun], bool],
         on_outcome: Callable[[CheckOutcomeLabel], None],
         on_late: Callable[[], None],
-        poll: Callable[[], list[SingleRequest]],
         first_check_within_s: float,
     ) -> None:
-        self._poll, self._poll_at = poll, 0.0
         self._first_within_s = first_check_within_s
-        self._lateness = LatenessMeter()
+        self._lateness, self._stalls = LatenessMeter(), stall_meter()
         self._resources = resources
         self._group = group
         self._on_run = on_run
@@ -171,8 +171,9 @@ class CheckRunner(Generic[Subscriber]):
         """A heap of the keys of `_batches`."""
         self._rotas: dict[tuple[str, float], _Rota[Subscriber]] = {}
         self._new_checks: dict[SharedCheck[Subscriber], None] = {}
-        self._turns = deque[_Queue[Subscriber] | SingleRequest]()
-        self._urgent_turns = deque[_Queue[Subscriber] | SingleRequest]()
+        self._turns = deque[_Queue[Subscriber] | _SingleTurn]()
+        self._urgent_turns = deque[_Queue[Subscriber] | _SingleTurn]()
+        self._probe_turns = deque[_Queue[Subscriber] | _SingleTurn]()
         self._held_back: list[_Queue[Subscriber]] = []
         """The queues whose server has no room for another handshake."""
         self._first_phase = SystemRandom().random()
@@ -182,29 +183,26 @@ class CheckRunner(Generic[Subscriber]):
     def close(self) -> None:
         """Stop the timer. The caller must also unsubscribe."""
         self._task.cancel()
+        self._start_some(self._probe_turns, math.inf, self._loop.time())  # Other tasks wait for these.
 
     def late_checks(self) -> LateChecks | None:
-        return self._lateness.report(self._loop.time())
+        return self._lateness.report(self._loop.time(), self._stalls.backlog_s)
 
-    def poll_at(self, time: float) -> None:
-        if time < self._poll_at:
-            self._poll_at = time
-            self._wake.set()
+    async def take_turn(self, cost: int, interval_s: float, *, is_probe: bool) -> None:
+        turn, due_at = _SingleTurn(asyncio.Event(), cost), self._loop.time()
+        (self._probe_turns if is_probe else self._turns).append(turn)
+        self._wake.set()
+        await turn.may_start.wait()
+        self._record_start(due_at, interval_s)
 
-    def subscribe(
-        self,
-        subscriber: Subscriber,
-        target: CheckTarget,
-        address: str,
-        on_connection: Callable[[float], None],
-    ) -> SharedCheck[Subscriber]:
-        """`on_connection` gets the time of each TCP connection, and must depend only on address and port."""
+    def subscribe(self, subscriber: Subscriber, target: CheckTarget, address: str) -> SharedCheck[Subscriber]:
         identity = request_identity(target, address)
         if (check := self._checks.get(identity)) is None:
             server = self._servers.setdefault((address, target.port), _Server())
-            queue = server.queues.setdefault((target.check.interval, target.check.timeout), _Queue(server))
-            queue.check_count += 1
-            checker = AddressChecker(self._resources, target, address, on_connection, server.handshakes)
+            queue = server.streaks.setdefault((target.check.interval, target.check.timeout), _Queue(server))
+            checker = AddressChecker(
+                self._resources, target, address, server.record_connection, server.handshakes
+            )
             interval_s = target.check.interval
             rota = self._rotas.setdefault((address, interval_s), _Rota(interval_s))
             check = SharedCheck(identity, target, address, checker, queue, rota, len(rota.checks))
@@ -212,11 +210,11 @@ class CheckRunner(Generic[Subscriber]):
             server.first_checks.add(check)
             self._checks[identity], self._new_checks[check] = check, None
             self._wake.set()
-        check.subscribers[subscriber] = None
+        check.subscribers[subscriber] = check.queue.subscribers[subscriber] = None
         return check
 
     def unsubscribe(self, subscriber: Subscriber, check: SharedCheck[Subscriber]) -> None:
-        del check.subscribers[subscriber]
+        del check.subscribers[subscriber], check.queue.subscribers[subscriber]
         if check.subscribers:
             return
         del self._checks[check.identity]
@@ -234,10 +232,9 @@ class CheckRunner(Generic[Subscriber]):
             check.task.cancel()
         else:
             check.checker.close()
-        check.queue.check_count -= 1
-        if not check.queue.check_count:
-            del check.queue.server.queues[check.target.check.interval, check.target.check.timeout]
-            if not check.queue.server.queues:
+        if not check.queue.subscribers:
+            del check.queue.server.streaks[check.target.check.interval, check.target.check.timeout]
+            if not check.queue.server.streaks:
                 del self._servers[check.address, check.target.port]
 
     def _schedule_first_checks(self, now: float) -> None:
@@ -279,15 +276,16 @@ class CheckRunner(Generic[Subscriber]):
             now = self._loop.time()
             self._queue_due_checks(now)
             budget = _STARTS_PER_ITERATION
+            self._start_some(self._probe_turns, budget, now)
             if self._urgent_turns:
                 budget -= _URGENT_STARTS_PER_ITERATION
                 self._start_some(self._urgent_turns, _URGENT_STARTS_PER_ITERATION, now)
             self._start_some(self._turns, budget, now)
-            if self._turns or self._urgent_turns:
+            if self._turns or self._urgent_turns or self._probe_turns:
                 # A start is cheap and its work comes a round trip later, so an idle loop proves no capacity.
                 await asyncio.sleep(_TIMER_RESOLUTION_S)
                 continue
-            wake_at = min(self._poll_at, self._batch_times[0] if self._batch_times else now + 3600)
+            wake_at = self._batch_times[0] if self._batch_times else now + 3600
             if self._held_back:
                 wake_at = min(wake_at, now + HUNG_S / 10)
             self._wake.clear()
@@ -298,9 +296,6 @@ class CheckRunner(Generic[Subscriber]):
                 timer.cancel()
 
     def _queue_due_checks(self, now: float) -> None:
-        if self._poll_at <= now + _TIMER_RESOLUTION_S:
-            self._poll_at = math.inf
-            self._turns += self._poll()
         if self._new_checks:
             self._schedule_first_checks(now)
         for queue in self._held_back:
@@ -315,12 +310,12 @@ class CheckRunner(Generic[Subscriber]):
     def _line_up(self, queue: _Queue[Subscriber]) -> None:
         (self._urgent_turns if queue.about_to_fail else self._turns).append(queue)
 
-    def _start_some(self, turns: deque[_Queue[Subscriber] | SingleRequest], budget: int, now: float) -> None:
+    def _start_some(self, turns: deque[_Queue[Subscriber] | _SingleTurn], budget: float, now: float) -> None:
         while turns and budget > 0:
             turn = turns.popleft()
-            if isinstance(turn, SingleRequest):
-                budget -= _TLS_COST if turn.uses_tls else 1
-                self._group.create_task(turn.send())
+            if isinstance(turn, _SingleTurn):
+                budget -= turn.cost
+                turn.may_start.set()
                 continue
             if turn.due[0].checker.uses_tls and not turn.server.handshakes.has_room(now):
                 self._held_back.append(turn)
@@ -329,16 +324,19 @@ class CheckRunner(Generic[Subscriber]):
             if turn.due:
                 self._line_up(turn)
             if check.subscribers:
-                budget -= _TLS_COST if check.checker.uses_tls else 1
+                budget -= TLS_COST if check.checker.uses_tls else 1
                 if check.checker.uses_tls:
                     turn.server.handshakes.enter(check.checker, now)
                 check.task = self._group.create_task(self._run(check))
 
+    def _record_start(self, due_at: float, interval_s: float) -> None:
+        now = self._loop.time()
+        if self._lateness.record(now - due_at, interval_s, now):
+            self._on_late()
+
     async def _run(self, check: SharedCheck[Subscriber]) -> None:
         settings, checker, started_at = check.target.check, check.checker, self._loop.time()
-        waited_s = started_at - max(check.due_at, check.ended_at)
-        if self._lateness.record(waited_s, settings.interval, started_at):
-            self._on_late()
+        self._record_start(max(check.due_at, check.ended_at), settings.interval)
         try:
             reason = await checker.run()
         except LocalCheckError as error:

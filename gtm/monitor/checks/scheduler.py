@@ -15,9 +15,9 @@ from gtm.model.vote import UNRESOLVED, LateChecks
 from gtm.monitor.checks.address_state import CheckedAddress, Grade, Key, TargetHealth
 from gtm.monitor.checks.checker import USER_AGENT, SharedCheckResources, timeout_reason
 from gtm.monitor.checks.resolver import BlockingHostLookup, HostResolution, Resolver
-from gtm.monitor.checks.runner import CheckOutcomeLabel, CheckRun, CheckRunner, SharedCheck, SingleRequest
+from gtm.monitor.checks.runner import CheckOutcomeLabel, CheckRun, CheckRunner, SharedCheck
 from gtm.monitor.checks.settings import CheckSettings
-from gtm.monitor.checks.shared_failure import ConnectFailure, ConnectHistory
+from gtm.monitor.checks.shared_failure import ConnectFailure
 from gtm.monitor.checks.target import AddressHealth, CheckTarget
 
 _log = structlog.get_logger()
@@ -71,8 +71,6 @@ class CheckScheduler(Generic[Key]):
         self._group_of = failure_group_of
         self._groups: dict[Hashable, dict[CheckedAddress[Key], None]] = {}
         self._health = TargetHealth[Key](first_failure_counts=failure_group_of is not None)
-        self.poll: Callable[[], list[SingleRequest]] = list
-        """Returns the other requests that are due, at the start and after each `poll_in`."""
         self._on_change = on_change
         self._on_outcome = on_outcome
         self._first_within_s = first_check_within_s
@@ -81,7 +79,6 @@ class CheckScheduler(Generic[Key]):
         self._task_group = asyncio.TaskGroup()
         self._runner: CheckRunner[CheckedAddress[Key]] | None = None
         self._shared_checks: dict[CheckedAddress[Key], SharedCheck[CheckedAddress[Key]]] = {}
-        self._connect_histories: dict[tuple[str, int], ConnectHistory[CheckedAddress[Key]]] = {}
         self._targets: dict[Key, _Target[Key]] = {}
         self._watched_hosts: dict[str, _WatchedHost[Key]] = {}
         self._next_log_at_by_error: dict[str, float] = {}
@@ -94,7 +91,6 @@ class CheckScheduler(Generic[Key]):
             self._on_run,
             self._on_outcome,
             self._on_late,
-            self.poll,
             self._first_within_s,
         )
         for key in self._targets:
@@ -127,9 +123,10 @@ class CheckScheduler(Generic[Key]):
         """Return how late the checks are, while they keep starting late."""
         return self._runner.late_checks() if self._runner else None
 
-    def poll_in(self, delay_s: float) -> None:
+    async def take_turn(self, cost: int, interval_s: float, *, is_probe: bool = False) -> None:
+        """Wait until a request that the caller sends itself, every `interval_s`, may start."""
         if self._runner:
-            self._runner.poll_at(asyncio.get_running_loop().time() + delay_s)
+            await self._runner.take_turn(cost, interval_s, is_probe=is_probe)
 
     async def run(self) -> None:
         """Check until cancelled. `update` may be called before."""
@@ -242,33 +239,23 @@ class CheckScheduler(Generic[Key]):
         for address, checked in self._targets[key].addresses.items():
             if self._runner is None or checked in self._shared_checks:
                 continue
-            history = self._connect_histories.setdefault((address, spec.port), ConnectHistory())
-            checked.connect_streak = streak = history.join(checked, spec.check.interval, spec.check.timeout)
-            check = self._runner.subscribe(checked, spec, address, history.record_connection)
+            check = self._shared_checks[checked] = self._runner.subscribe(checked, spec, address)
             check.decides_at_once |= self._health.is_removed_by_one_failure(checked)
-            self._shared_checks[checked] = check
-            if check.last_run or streak.count:
-                self._task_group.create_task(self._catch_up(checked, history, check.last_run))
+            checked.connect_streak = check.queue
+            if check.last_run or check.queue.count:
+                self._task_group.create_task(self._catch_up(checked, check.last_run))
 
-    async def _catch_up(
-        self,
-        checked: CheckedAddress[Key],
-        history: ConnectHistory[CheckedAddress[Key]],
-        last_run: CheckRun | None,
-    ) -> None:
+    async def _catch_up(self, checked: CheckedAddress[Key], last_run: CheckRun | None) -> None:
         """A new target starts from the failures to connect, and from the latest result of the same check."""
-        if checked.connect_streak.count and checked in self._shared_checks and history.last_failure:
-            self._share_failure(checked, history.last_failure)
+        check = self._shared_checks.get(checked)
+        if check and check.queue.count and check.queue.server.last_failure:
+            self._share_failure(checked, check.queue.server.last_failure)
         if last_run and checked in self._shared_checks and self._shared_checks[checked].last_run is last_run:
             self._apply_run(checked, last_run, asyncio.get_running_loop().time())
 
     def _stop_address(self, checked: CheckedAddress[Key]) -> None:
         if self._runner and (check := self._shared_checks.pop(checked, None)):
             self._runner.unsubscribe(checked, check)
-            server = check.address, check.target.port
-            self._connect_histories[server].leave(checked, checked.check.interval, checked.check.timeout)
-            if not self._connect_histories[server].streaks:
-                del self._connect_histories[server]
 
     def _stop(self, key: Key) -> None:
         target = self._targets[key]
@@ -324,10 +311,9 @@ class CheckScheduler(Generic[Key]):
         for checked in list(check.subscribers):
             if checked in self._shared_checks:  # `on_change` may remove targets
                 self._apply_run(checked, run, now)
-        history = self._connect_histories.get((check.address, check.target.port))
-        if history and run.connect_failure:
-            streaks = history.record_failure(run.connect_failure, now)
-            for checked in [member for streak in streaks for member in streak.members]:
+        if run.connect_failure:
+            queues = check.queue.server.record_failure(run.connect_failure, now)
+            for checked in [subscriber for queue in queues for subscriber in queue.subscribers]:
                 if checked in self._shared_checks:
                     self._share_failure(checked, run.connect_failure)
         return bool(run.failure_reason) and any(map(self._health.is_about_to_fail, check.subscribers))

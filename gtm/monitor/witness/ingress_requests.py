@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Sends the requests that an `IngressMonitor` asks for, and passes their outcomes back to it."""
 
+import asyncio
 from collections.abc import Callable
-from functools import partial
 
 import structlog
 from pydantic import ValidationError
@@ -12,10 +12,11 @@ from gtm.health.ingress_schedule import HOSTS_PER_TURN, IngressRequest
 from gtm.model.document.health_check import HealthCheck, HealthCheckTls
 from gtm.model.ids import ServiceKey
 from gtm.monitor.checks.checker import HttpRequester, HttpResult
-from gtm.monitor.checks.runner import CheckOutcomeLabel, SingleRequest
+from gtm.monitor.checks.runner import TLS_COST, CheckOutcomeLabel
 from gtm.monitor.checks.scheduler import CheckScheduler
 from gtm.monitor.checks.target import CheckTarget, LocalCheckError
 from gtm.monitor.witness.ingress_monitor import IngressMonitor
+from gtm.runtime.waiting import wait_for_event
 
 _log = structlog.get_logger()
 
@@ -23,6 +24,8 @@ TIMEOUT_S = 10.0
 """A slow page must not move traffic. The TCP check notices an unreachable address much sooner."""
 _PASSES_PER_INTERVAL = 100
 """Requests start in batches, because a process that wakes for each one runs with cold CPU caches."""
+_PAUSE_PER_EVALUATION_TIME, _MAX_PAUSE_S = 4, 2.0
+"""An evaluation reads every ingress, so a stream of results would otherwise leave no time for the checks."""
 
 
 def outcome_of(result: HttpResult) -> HostReply:
@@ -60,12 +63,11 @@ class IngressRequests:
     ) -> None:
         self._monitor = monitor
         self._scheduler = scheduler
-        scheduler.poll = self._poll
         self._monotonic_s = monotonic_s
         self._evaluate = evaluate
         self._on_outcome = on_outcome
         self._open: set[IngressRequest] = set()
-        self._polled_at = float("-inf")
+        self._wake = asyncio.Event()
         self._requesters: dict[IngressRequest, HttpRequester] = {}
         """They are kept for their TLS sessions."""
         self._logged_errors: set[str] = set()
@@ -80,30 +82,31 @@ class IngressRequests:
                 request.uses_tls,
             ):
                 self._requesters.pop(request).close()
-        self._poll_at(self._polled_at)
+        self._wake.set()
 
-    def abandon(self) -> None:
-        """Call this when the scheduler has stopped, so that the monitor awaits none of its requests."""
-        while self._open:
-            self._monitor.record(self._open.pop(), None, self._monotonic_s())
-
-    def _poll(self) -> list[SingleRequest]:
-        self._polled_at = self._monotonic_s()
-        self._evaluate()
-        due = self._monitor.due(self._polled_at)
-        self._open.update(due)
-        self._poll_at(self._monitor.wake_at)
-        return [SingleRequest(partial(self._check, request), request.uses_tls) for request in due]
-
-    def _poll_at(self, time: float) -> None:
-        earliest = self._polled_at + self._monitor.interval_s / _PASSES_PER_INTERVAL
-        self._scheduler.poll_in(max(time, earliest) - self._monotonic_s())
+    async def run(self) -> None:
+        """Send the requests that are due, until cancelled."""
+        now, evaluate_at = self._monotonic_s, float("-inf")
+        while self._open:  # An earlier run has abandoned these.
+            self._monitor.record(self._open.pop(), None, now())
+        async with asyncio.TaskGroup() as group:
+            while True:
+                self._wake.clear()
+                if (started_at := now()) >= evaluate_at:
+                    self._evaluate()
+                    evaluate_at = now() + min(_PAUSE_PER_EVALUATION_TIME * (now() - started_at), _MAX_PAUSE_S)
+                for request in self._monitor.due(now()):
+                    self._open.add(request)
+                    group.create_task(self._check(request))
+                await asyncio.sleep(self._monitor.interval_s / _PASSES_PER_INTERVAL)
+                await wait_for_event(self._wake, min(self._monitor.wake_at - now(), 3600))
 
     async def _check(self, request: IngressRequest) -> None:
+        await self._scheduler.take_turn(TLS_COST if request.uses_tls else 1, self._monitor.interval_s)
         outcome = await self._send(request)
         self._open.discard(request)
         if self._monitor.record(request, outcome, self._monotonic_s()):
-            self._poll_at(self._polled_at)
+            self._wake.set()
 
     async def _send(self, request: IngressRequest) -> HostReply | None:
         try:

@@ -9,7 +9,7 @@ from gtm.health.quorum import counted_witnesses, electorate, tally
 from gtm.model.ids import Side
 from gtm.model.vote import AddressVote
 from gtm.model.world import World
-from gtm.monitor.witness.prober import ListenerOrWitnessTarget, Prober
+from gtm.monitor.witness.prober import ListenerOrWitnessTarget, Prober, TakeTurn
 from gtm.monitor.witness.settings import WitnessTiming
 from gtm.monitor.witness.targets import ListenerTarget, public_target
 from gtm.monitor.witness.votes import WitnessProbeResult
@@ -65,11 +65,15 @@ class LocalGatewayProbes:
     """Probes public listeners for the DNS node `witness_name`, starting from `saved_results`."""
 
     def __init__(
-        self, witness_name: str, settings: WitnessTiming, saved_results: GatewayHealthByCluster
+        self,
+        witness_name: str,
+        settings: WitnessTiming,
+        saved_results: GatewayHealthByCluster,
+        take_turn: TakeTurn | None = None,
     ) -> None:
         self._name = witness_name
         self._thresholds = settings.thresholds
-        self._prober = Prober(None, settings.probe_timeout_s)
+        self._prober = Prober(None, settings.probe_timeout_s, take_turn)
         self._states = ProbeTable[str, bool](
             ((cluster, gateway), ProbeState(health.healthy))
             for cluster, gateways in saved_results.items()

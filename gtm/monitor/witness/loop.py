@@ -93,7 +93,6 @@ class WitnessLoop:
         self.heartbeat_lease = HeartbeatLease(witness_name, store, settings.lease_ttl_s, registry)
         self.heartbeat_lease.roles = process_roles
         self._record_identity()
-        self._prober = Prober(identity, settings.probe_timeout_s)
         self._probe_error = ""
         self._tallies: dict[str, ClusterProbeTally] = {}
         self._cached_targets: tuple[tuple[object, ...], WitnessTargets] = (), WitnessTargets()
@@ -104,6 +103,7 @@ class WitnessLoop:
         self.checker = TargetChecker(
             witness_name, self.world_to_check, check_settings or CheckSettings(), registry, timing=settings
         )
+        self._prober = Prober(identity, settings.probe_timeout_s, self.checker.take_probe_turn)
         self.heartbeat_lease.server_certificate_sources.append(self.checker.overdue_certificates)
         self.heartbeat_lease.late_checks = self.checker.late_checks
         self.checker.change_callbacks.append(self._wake.set)

@@ -3,7 +3,7 @@
 
 import asyncio
 import ssl
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 from datetime import UTC, datetime
 from typing import TYPE_CHECKING
 
@@ -12,6 +12,7 @@ import structlog
 from gtm.identity.spiffe_id import DNS, MANAGER, SpiffeId, allow_kinds
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.ids import Side
+from gtm.monitor.checks.runner import TLS_COST
 from gtm.monitor.checks.tls_expiry import SeenCertificates
 from gtm.monitor.witness.http_probe import LoadBalancerTcpProbe, PublicProbe, ReadyConnection
 from gtm.monitor.witness.targets import ListenerTarget, PeerWitnessTarget
@@ -24,12 +25,10 @@ _log = structlog.get_logger()
 
 ListenerOrWitnessTarget = ListenerTarget | PeerWitnessTarget
 WitnessProbeClient = ReadyConnection | PublicProbe | LoadBalancerTcpProbe
+TakeTurn = Callable[[int], Awaitable[None]]
+"""Waits until the scheduler starts a probe of this cost."""
 
 PEER_SERVER_NAME = "witness.gtm.internal"
-PROBE_STAGGER_S = 0.002
-"""The delay between probe starts. Hundreds of simultaneous handshakes would queue up, which would inflate
-round-trip times, cause false failures and starve plans and assignments on the event loop.
-"""
 
 
 class Prober:
@@ -38,17 +37,18 @@ class Prober:
     A target that cannot be probed for a local reason, such as a missing trust bundle or a lack of file
     descriptors, has no result, so that it does not count as a failure.
     The overdue public certificates of `gateways_to_inspect` are recorded in `certificates`.
+    Without `take_turn`, all probes start at once, which inflates the round-trip times of many targets.
     """
 
     def __init__(
         self,
         identity: "IdentityFiles | None",
         timeout_s: float,
+        take_turn: TakeTurn | None = None,
         *,
-        gap_between_probes_s: float = PROBE_STAGGER_S,
         gateways_to_inspect: Collection[str] = (),
     ) -> None:
-        self._stagger_s = gap_between_probes_s
+        self._take_turn = take_turn
         self._gateways_to_inspect = gateways_to_inspect
         self.certificates = SeenCertificates()
         self._identity = identity
@@ -62,12 +62,8 @@ class Prober:
     ) -> Mapping[ListenerOrWitnessTarget, WitnessProbeResult]:
         """Probe each verifiable target once. Each probe's timeout runs from its own start."""
         self._sync_probes(targets)
-        tasks: dict[ListenerOrWitnessTarget, asyncio.Task[WitnessProbeResult]] = {}
         async with asyncio.TaskGroup() as group:
-            for target, probe in list(self._probes.items()):
-                if tasks:
-                    await asyncio.sleep(self._stagger_s)
-                tasks[target] = group.create_task(probe.probe(self._timeout_s))
+            tasks = {target: group.create_task(self._run(probe)) for target, probe in self._probes.items()}
         results = {target: task.result() for target, task in tasks.items()}
         errors = {
             target: result.failure_reason for target, result in results.items() if result.is_local_error
@@ -88,6 +84,11 @@ class Prober:
         for probe in self._probes.values():
             probe.close()
         self._probes.clear()
+
+    async def _run(self, probe: WitnessProbeClient) -> WitnessProbeResult:
+        if self._take_turn:
+            await self._take_turn(1 if isinstance(probe, LoadBalancerTcpProbe) else TLS_COST)
+        return await probe.probe(self._timeout_s)
 
     def _sync_probes(self, targets: Iterable[ListenerOrWitnessTarget]) -> None:
         desired = dict.fromkeys(targets)

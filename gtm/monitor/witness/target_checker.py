@@ -27,7 +27,7 @@ from gtm.model.report import ServiceReport
 from gtm.model.server_certificate import OverdueServerCertificate
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.syntax.target_address import address_in_target_key
-from gtm.model.vote import UNRESOLVED, AddressVote, CheckVotes, LateChecks, TargetVotes
+from gtm.model.vote import UNRESOLVED, AddressVote, CheckVotes, TargetVotes
 from gtm.model.world import World
 from gtm.monitor.checks.allow_list import why_outside_allow_list
 from gtm.monitor.checks.resolver import BlockingHostLookup, HostResolution, Resolver
@@ -90,7 +90,8 @@ class TargetChecker:
         self._reports: _ReportsByService = Map()
         self._host_services = HostServices()
         self._monotonic_s = monotonic_s
-        self._ingress_monitor = IngressMonitor(timing or WitnessTiming())
+        timing = timing or WitnessTiming()
+        self._ingress_monitor = IngressMonitor(timing)
         self._is_store_reachable = True
         self._heard_agents: frozenset[str] = frozenset()
         self._has_new_inputs = asyncio.Event()
@@ -115,6 +116,10 @@ class TargetChecker:
                 "gtm_witness_late_checks", "Health checks that started an interval late", registry=registry
             ).inc,
         )
+        self.take_probe_turn = partial(
+            self._scheduler.take_turn, interval_s=timing.probe_interval_s, is_probe=True
+        )
+        self.late_checks = self._scheduler.late_checks
         self._ingress_requests = IngressRequests(
             self._ingress_monitor,
             self._scheduler,
@@ -143,10 +148,6 @@ class TargetChecker:
     def overdue_certificates(self) -> list[OverdueServerCertificate]:
         """Return the certificates that the checks have seen, and that should have been renewed."""
         return self._scheduler.resources.certificates.overdue()
-
-    def late_checks(self) -> LateChecks | None:
-        """Return how late the checks are, while they keep starting late."""
-        return self._scheduler.late_checks()
 
     def votes(self) -> Mapping[ServiceKey, TargetVotes]:
         """Return the vote on each checked service. A vote that has not changed stays the same object."""
@@ -205,9 +206,9 @@ class TargetChecker:
         self._inputs = None
         self._inputs_by_service = {}
         self._lookups = {}
-        self._ingress_requests.abandon()
         loop = asyncio.get_running_loop()
         async with self._scheduler, asyncio.TaskGroup() as group:
+            group.create_task(self._ingress_requests.run())
             while True:
                 self._has_new_inputs.clear()
                 world, started_at = self._get_world(), loop.time()

@@ -21,7 +21,7 @@ def test_late_checks_are_a_warning_that_stops_no_upgrade():
     beat = replace(world.heartbeats["m1"], late_checks=LateChecks(interval_s=5, fitting_interval_s=30))
     (incident,) = settled(world.evolve(heartbeats=world.heartbeats.set("m1", beat)))
     assert incident.id == "checks-late/m1"
-    assert incident.summary == "m1 cannot run its health checks every 5s"
+    assert incident.summary == "m1 cannot run its health checks on time"
     assert "interval" not in incident.next_step
     status = FleetIncidentStatus(incidents=(incident,))
     assert new_incident_summaries(status, PreUpgradeIncidents()) == []

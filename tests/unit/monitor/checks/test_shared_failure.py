@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from gtm.monitor.checks.address_state import CheckedAddress, Grade, TargetHealth
-from gtm.monitor.checks.shared_failure import ConnectFailure, ConnectHistory
+from gtm.monitor.checks.shared_failure import ConnectFailure, ConnectHistory, ConnectStreak
 from gtm.monitor.checks.target import AddressHealth
 from tests.support.simulated_sites import FRA, NYC, names
 
@@ -24,9 +24,8 @@ ATTEMPTS = st.lists(
 def test_a_count_needs_that_many_failures_an_interval_apart_since_the_last_connection(
     attempts, interval_s, timeout_s
 ):
-    history = ConnectHistory()
-    streak = history.join("web", interval_s, timeout_s)
-    history.join("other", 1, 1)
+    streak = ConnectStreak()
+    history = ConnectHistory({(1, 1): ConnectStreak(), (interval_s, timeout_s): streak})
     started_at, events = 0, []
     for gap_s, result in attempts:
         started_at += gap_s
@@ -74,7 +73,7 @@ def departures(seed, count, dropped_share, rounds, *, shares_failures):
         )
         health.add(address, AddressHealth())
         if key[1] == FRA:
-            address.connect_streak = history.join(address, 5, 2)
+            address.connect_streak = history.streaks.setdefault((5, 2), ConnectStreak())
     events = []
     for key in targets:
         phase_s = rng.uniform(0, 5)
@@ -88,7 +87,7 @@ def departures(seed, count, dropped_share, rounds, *, shares_failures):
         observe(addresses[key])
         if is_dropped and shares_failures:
             streaks = history.record_failure(ConnectFailure(now - 2, "timeout", 2), now)
-            for address in [member for streak in streaks for member in streak.members]:
+            for address in [each for each in addresses.values() if each.connect_streak in streaks]:
                 health.record_shared_failure(address, "timeout")
                 observe(address)
     return found

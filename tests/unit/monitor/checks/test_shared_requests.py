@@ -70,7 +70,7 @@ async def test_a_shared_check_runs_until_its_last_service_is_removed():
         site.response = DOWN
         await until(lambda: scheduler.results("second")[HERE].healthy is False)
         scheduler.change({}, ["second"])
-        assert scheduler._runner._checks == scheduler._runner._servers == scheduler._connect_histories == {}
+        assert scheduler._runner._checks == scheduler._runner._servers == {}
 
 
 async def test_each_secret_gets_its_own_request(tmp_path):
