@@ -133,11 +133,10 @@ class ClockAdvance:
 class PlanTimeAdvancer:
     """Advances plan time by the elapsed time, at most 5 s per write, once it has been unchanged for 1 s.
 
-    Plan time is a stopwatch: it never makes up for an outage. `clock_tolerance_s` has no effect.
+    Plan time is a stopwatch: it never makes up for an outage.
     """
 
-    def __init__(self, interval_s: float = 1.0, clock_tolerance_s: float = 10.0) -> None:
-        del clock_tolerance_s
+    def __init__(self, interval_s: float = 1.0) -> None:
         self._interval_s = interval_s
         self._stopwatch = _Stopwatch()
         self._last_clock: tuple[float, int] | None = None

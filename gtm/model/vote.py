@@ -54,11 +54,11 @@ class NetworkPolicyConflict(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class LateChecks(msgspec.Struct, frozen=True, kw_only=True):
-    """A witness cannot start its health checks as often as `interval_s` asks."""
+    """A witness cannot run its health checks on time. Other releases require the fields."""
 
     interval_s: float
     fitting_interval_s: float
-    """The longest wait of a late check. Other releases require this field."""
+    """The delay of a late check."""
 
 
 class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):

@@ -16,25 +16,21 @@ class LatenessMeter:
 
     def __init__(self) -> None:
         self._first_late_at = self._last_late_at = -math.inf
-        self._waited_s = self._interval_s = self._latest_interval_s = 0.0
+        self._waited_s = self._interval_s = 0.0
 
     def record(self, waited_s: float, interval_s: float, now: MonotonicTime) -> bool:
         """Record how long a due check waited for its start, and return whether it is late."""
-        self._latest_interval_s = interval_s
+        self._interval_s = interval_s
         if waited_s < interval_s or waited_s < _MIN_WAIT_S:
             return False
         if now - self._last_late_at > WINDOW_S:
-            self._first_late_at, self._waited_s = now, 0.0
-        self._last_late_at = now
-        if waited_s > self._waited_s:
-            self._waited_s, self._interval_s = waited_s, interval_s
+            self._first_late_at = now
+        self._last_late_at, self._waited_s = now, waited_s
         return True
 
     def report(self, now: MonotonicTime, stall_backlog_s: float) -> LateChecks | None:
-        if stall_backlog_s > _MAX_BACKLOG_S:
-            return LateChecks(
-                interval_s=self._latest_interval_s, fitting_interval_s=math.ceil(stall_backlog_s)
-            )
-        if now - self._last_late_at > WINDOW_S or self._last_late_at - self._first_late_at < WINDOW_S:
+        start_late = now - self._last_late_at <= WINDOW_S <= self._last_late_at - self._first_late_at
+        if not start_late and stall_backlog_s <= _MAX_BACKLOG_S:
             return None
-        return LateChecks(interval_s=self._interval_s, fitting_interval_s=math.ceil(self._waited_s))
+        delay_s = self._waited_s if start_late else stall_backlog_s
+        return LateChecks(interval_s=self._interval_s, fitting_interval_s=math.ceil(delay_s))

@@ -45,7 +45,7 @@ class _WatchedHost(Generic[Key]):
 
 
 class CheckScheduler(Generic[Key]):
-    """Checks every address of every target. Use it as an async context manager, or run `run` as a task.
+    """Checks every address of every target. Use it as an async context manager.
 
     It calls `on_change(key)` on the event loop as soon as `results(key)` changes, but never from `update`.
     `on_outcome` is called after every single check, and `on_late` before a late one, for metrics. The first
@@ -127,11 +127,6 @@ class CheckScheduler(Generic[Key]):
         """Wait until a request that the caller sends itself, every `interval_s`, may start."""
         if self._runner:
             await self._runner.take_turn(cost, interval_s, is_probe=is_probe)
-
-    async def run(self) -> None:
-        """Check until cancelled. `update` may be called before."""
-        async with self:
-            await asyncio.Event().wait()
 
     def update(
         self,

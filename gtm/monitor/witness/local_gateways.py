@@ -9,7 +9,7 @@ from gtm.health.quorum import counted_witnesses, electorate, tally
 from gtm.model.ids import Side
 from gtm.model.vote import AddressVote
 from gtm.model.world import World
-from gtm.monitor.witness.prober import ListenerOrWitnessTarget, Prober, TakeTurn
+from gtm.monitor.witness.prober import ListenerOrWitnessTarget, Prober, TakeTurn, results_by_cluster
 from gtm.monitor.witness.settings import WitnessTiming
 from gtm.monitor.witness.targets import ListenerTarget, public_target
 from gtm.monitor.witness.votes import WitnessProbeResult
@@ -100,9 +100,9 @@ class LocalGatewayProbes:
     ) -> None:
         """Update `results`. A gateway passes if any of its addresses does. A local error changes nothing."""
         best = {
-            (target.cluster, target.gateway): outcome
-            for target, outcome in sorted(outcomes.items(), key=lambda item: item[1].ok)
-            if isinstance(target, ListenerTarget)
+            (cluster, gateway): outcome
+            for cluster, by_listener in results_by_cluster(outcomes).items()
+            for (gateway, _), outcome in by_listener.items()
         }
         states = ProbeTable[str, bool]()
         results = dict[str, dict[str, AddressVote]]()

@@ -26,7 +26,7 @@ from gtm.model.vote import TargetVotes, Vantage
 from gtm.model.world import World
 from gtm.monitor.checks.settings import CheckSettings
 from gtm.monitor.witness.heartbeat_lease import HeartbeatLease, TakenOver
-from gtm.monitor.witness.prober import ListenerOrWitnessTarget, Prober
+from gtm.monitor.witness.prober import ListenerOrWitnessTarget, Prober, results_by_cluster
 from gtm.monitor.witness.registry import target_votes_prefix
 from gtm.monitor.witness.settings import WitnessTiming
 from gtm.monitor.witness.target_checker import TargetChecker
@@ -263,7 +263,7 @@ class WitnessLoop:
     def _tally_round(
         self, targets: WitnessTargets, outcomes: Mapping[ListenerOrWitnessTarget, WitnessProbeResult]
     ) -> None:
-        results = _by_cluster(targets, outcomes)
+        results = results_by_cluster(outcomes)
         errors = (
             f"gateway {target.gateway} of {target.cluster}: {error}"
             for target, error in self._prober.local_errors.items()
@@ -274,49 +274,16 @@ class WitnessLoop:
         # Keep existing votes while this witness is unregistered or has not yet seen its registration.
         registered = self._name in self._get_world().witnesses()
         tallies = {} if registered else dict(self._tallies)
-        listeners: dict[str, list[ListenerTarget]] = defaultdict(list)
-        for listener in targets.listeners:
-            listeners[listener.cluster].append(listener)
+        offered: dict[str, set[tuple[str, Side]]] = defaultdict(set)
+        for target in targets.listeners:
+            offered[target.cluster].add((target.gateway, target.listener))
         for cluster in targets.clusters:
-            before = self._tallies.get(cluster, ClusterProbeTally())
-            offered = {(listener.gateway, listener.listener) for listener in listeners[cluster]}
-            if not offered:
-                tallies[cluster] = before
-                continue
-            tally = apply_probe_round(
-                before, offered, results.get(cluster, {}), self._round, self._settings.thresholds
-            )
-            cluster_outcomes = {
-                listener: outcomes[listener] for listener in listeners[cluster] if listener in outcomes
-            }
-            self._log_health_changes(cluster, before, tally, cluster_outcomes)
-            tallies[cluster] = tally
+            before = tallies[cluster] = self._tallies.get(cluster, ClusterProbeTally())
+            if cluster in offered:
+                own, thresholds = results.get(cluster, {}), self._settings.thresholds
+                tallies[cluster] = apply_probe_round(before, offered[cluster], own, self._round, thresholds)
+                _log_health_changes(cluster, before, tallies[cluster], own)
         self._tallies = tallies
-
-    def _log_health_changes(
-        self,
-        cluster: str,
-        old: ClusterProbeTally,
-        new: ClusterProbeTally,
-        outcomes: Mapping[ListenerTarget, WitnessProbeResult],
-    ) -> None:
-        for (gateway, side), state in new.listener_states.items():
-            before = old.listener_states.get((gateway, side))
-            if before is not None and before.up == state.up:
-                continue
-            reasons = {
-                outcome.failure_reason
-                for target, outcome in outcomes.items()
-                if (target.gateway, target.listener) == (gateway, side) and not outcome.ok
-            }
-            _log.info(
-                "gateway_sight",
-                cluster=cluster,
-                gateway=gateway,
-                side=side.value,
-                reachable=state.up,
-                reason="; ".join(sorted(reasons)),
-            )
 
     def _pending_vote_writes(self) -> list[WriteOperation]:
         """Return the writes that sync the votes to etcd, or none while etcd's contents are unknown."""
@@ -433,25 +400,21 @@ class WitnessLoop:
         self._round = max(self._round, newest_round)
 
 
-def _by_cluster(
-    targets: WitnessTargets, outcomes: Mapping[ListenerOrWitnessTarget, WitnessProbeResult]
-) -> dict[str, ProbeResultByListener]:
-    """Group results by cluster. A listener is reachable if at least one of its addresses responds."""
-    merged: dict[str, dict[tuple[str, Side], WitnessProbeResult]] = defaultdict(dict)
-    for target in targets.listeners:
-        outcome = outcomes.get(target)
-        if outcome is None:
-            continue
-        listener_key = (target.gateway, target.listener)
-        best = merged[target.cluster].get(listener_key)
-        merged[target.cluster][listener_key] = (
-            outcome if best is None else min(best, outcome, key=_best_result_first)
-        )
-    return dict(merged)
-
-
-def _best_result_first(outcome: WitnessProbeResult) -> tuple[bool, float]:
-    return not outcome.ok, outcome.round_trip_ms or 0.0
+def _log_health_changes(
+    cluster: str, old: ClusterProbeTally, new: ClusterProbeTally, results: ProbeResultByListener
+) -> None:
+    for (gateway, side), state in new.listener_states.items():
+        before = old.listener_states.get((gateway, side))
+        if before is None or before.up != state.up:
+            reason = results[gateway, side].failure_reason
+            _log.info(
+                "gateway_sight",
+                cluster=cluster,
+                gateway=gateway,
+                side=side.value,
+                reachable=state.up,
+                reason=reason,
+            )
 
 
 def _transactions(operations: list[WriteOperation]) -> Iterator[list[WriteOperation]]:

@@ -16,7 +16,7 @@ from gtm.monitor.checks.runner import TLS_COST
 from gtm.monitor.checks.tls_expiry import SeenCertificates
 from gtm.monitor.witness.http_probe import LoadBalancerTcpProbe, PublicProbe, ReadyConnection
 from gtm.monitor.witness.targets import ListenerTarget, PeerWitnessTarget
-from gtm.monitor.witness.votes import WitnessProbeResult
+from gtm.monitor.witness.votes import ProbeResultByListener, WitnessProbeResult
 
 if TYPE_CHECKING:
     from gtm.identity.sources.svid_files import IdentityFiles
@@ -29,6 +29,19 @@ TakeTurn = Callable[[int], Awaitable[None]]
 """Waits until the scheduler starts a probe of this cost."""
 
 PEER_SERVER_NAME = "witness.gtm.internal"
+
+
+def results_by_cluster(
+    outcomes: Mapping[ListenerOrWitnessTarget, WitnessProbeResult],
+) -> Mapping[str, ProbeResultByListener]:
+    """Return the best result of each listener. It is reachable if at least one of its addresses responds."""
+    best: dict[str, dict[tuple[str, Side], WitnessProbeResult]] = {}
+    for target, result in sorted(
+        outcomes.items(), key=lambda item: (not item[1].ok, item[1].round_trip_ms or 0)
+    ):
+        if isinstance(target, ListenerTarget):
+            best.setdefault(target.cluster, {}).setdefault((target.gateway, target.listener), result)
+    return best
 
 
 class Prober:
