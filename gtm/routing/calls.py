@@ -1,15 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Describes the gateways' own errors and the calls of partners. They never affect the plan."""
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 
-from gtm.model.change_samples import MIN_CALLS, ChangeSample, Outcome
+from gtm.model.change_samples import ChangeSample
 from gtm.model.document.gray_failure import DEFAULT_GRAY_FAILURE
 from gtm.model.ids import ClusterName, ServiceKey, ServiceName
 from gtm.model.signals import RESPONSES_SHARD, CallSample, ResponseSample, Signal, SignalReport
 from gtm.model.world import World
-
-_ERRORS = frozenset(Outcome) - {Outcome.BACKEND, Outcome.ABANDONED, Outcome.REDIRECTED}
 
 
 def _response_reports(world: World) -> Iterator[tuple[ClusterName, SignalReport]]:
@@ -65,15 +63,20 @@ def failing_callers(
     return failing
 
 
-def failing_calls(world: World) -> dict[ServiceName, dict[ClusterName, Signal]]:
-    """Return the calls that fail at the callers' gateways, and may reach no endpoint."""
+def failing_calls(
+    world: World, broken_services: Collection[ServiceName] = ()
+) -> dict[ServiceName, dict[ClusterName, Signal]]:
+    """Return the calls that fail at the callers' gateways, and may reach no endpoint.
+
+    For the services that a change has broken, these include the new failures since that change.
+    """
     calls: dict[ServiceName, dict[ClusterName, Signal]] = {}
     for cluster, sample in world.current_calls():
         if sample.service and sample.fails(DEFAULT_GRAY_FAILURE.error_rate):
             calls.setdefault(sample.service, {})[cluster] = sample.signal
     for cluster, since in change_samples(world):
-        new = round(sum(each.new for each in since.failures if each.is_ongoing and each.outcome in _ERRORS))
-        if since.service and new >= max(MIN_CALLS, DEFAULT_GRAY_FAILURE.error_rate * since.calls):
+        if since.service in broken_services and since.is_failing:
+            new = round(sum(each.new for each in since.failures))
             signal = Signal(attempts=since.calls, errors=new, window_s=since.window_s)
             calls.setdefault(since.service, {})[cluster] = signal
     for service, samples in failing_callers(world).items():

@@ -14,6 +14,7 @@ import msgspec
 from gtm.control.views.service_map import is_down
 from gtm.control.views.time_series import SeriesStore, TimeSeries
 from gtm.incidents import figures
+from gtm.incidents.change_verdict import broken_changes
 from gtm.incidents.services import is_passive
 from gtm.model.ids import ClusterName, EndpointCount, FractionOfOne, ServiceKey, ServiceName
 from gtm.model.impairment import ImpairmentState
@@ -209,7 +210,8 @@ class TrafficTable:
         fleet_changed |= uncounted != self._uncounted_clusters
         self._uncounted_clusters = uncounted
         demand_changed = changed_services(self._demand, demand)
-        calls = failing_calls(world) if etcd_connected else {}
+        broken = {name for _, judgement in broken_changes(world, plan, changes) for name in judgement.services}
+        calls = failing_calls(world, broken) if etcd_connected else {}
         changed = [
             name
             for name, service in plan.services.items()

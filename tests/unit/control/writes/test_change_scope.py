@@ -1,0 +1,63 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The parts of a change that no count of calls can test."""
+
+import pytest
+
+from gtm.control.preview.runner import previewed_scope
+from gtm.control.writes.change_scope import change_scope
+from gtm.model.document import DnsZone
+from gtm.model.persistent_map import Map
+from gtm.model.recent_changes import ChangeScope
+from gtm.model.world import World
+from tests.support.gateway_world import service_document
+from tests.support.tables import rows
+
+HTTP, TCP = {"name": "main", "port": 80}, {"name": "db", "port": 5432, "protocol": "TCP"}
+
+
+def zone(*addresses):
+    spec = {
+        "origin": "example.org",
+        "ns": ["ns.example.net"],
+        "soa": {"primary": "ns.example.net", "contact": "dns.example.net"},
+        "records": [{"name": "www", "type": "A", "values": [each]} for each in addresses],
+    }
+    return DnsZone.model_validate({"metadata": {"name": "example"}, "spec": spec})
+
+
+def web(**spec):
+    return service_document("shop/web", ["web.example.org"], spec=spec)
+
+
+def world_of(document):
+    return World(documents=Map({document.key: document}))
+
+
+@rows(
+    ("old", "new", "expected"),
+    {
+        "a static record gets a wrong address": (zone("192.0.2.1"), zone("192.0.2.2"), "the static records"),
+        "targets replace the gateways": (
+            web(),
+            web(targets=[{"cluster": "eu", "address": "192.0.2.9", "check": False}]),
+            "the unchecked target 192.0.2.9 of shop/web",
+        ),
+        "a TCP port is dropped": (web(ports=[HTTP, TCP]), web(ports=[HTTP]), "the removed port 5432"),
+    },
+)
+def test_a_part_whose_clients_reach_no_gateway_is_unmeasured(old, new, expected):
+    (part,) = change_scope(world_of(old), [new], ()).unmeasured
+    assert expected in part
+    assert change_scope(world_of(new), [new], ()) == ChangeScope()
+
+
+@pytest.mark.parametrize("is_new", [True, False])
+def test_a_service_is_created_or_reconfigured(is_new):
+    scope = change_scope(World() if is_new else world_of(web()), [web(ports=[HTTP, TCP])], ())
+    assert scope == ChangeScope(**{"created" if is_new else "reconfigured": ("shop/web",)})
+
+
+async def test_the_scope_has_the_names_that_the_preview_finds_lost():
+    world = world_of(zone("192.0.2.1"))
+    scope = change_scope(world, [zone()], (), await previewed_scope(world, [zone()], ()))
+    assert scope.lost_names == ("www.example.org",)
