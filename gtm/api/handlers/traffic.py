@@ -21,6 +21,7 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.views.address_checks import CheckTable, row_key
 from gtm.control.views.alerts import tracker_of
 from gtm.control.views.dns_rates import DnsRateTable
+from gtm.control.views.recent_changes import recent_changes_of
 from gtm.control.views.sampling import is_small_state, sampling
 from gtm.control.views.time_series import RETENTION_S
 from gtm.control.views.traffic import TrafficTable, services_in_outage
@@ -99,6 +100,7 @@ class TrafficReads:
         plan = self._manager.plan
         connected = self._manager.connected
         in_outage = services_in_outage(tracker_of(self._manager).latest)
+        changes = recent_changes_of(self._manager)
 
         def work() -> Result:
             is_unchanged = (
@@ -108,7 +110,7 @@ class TrafficReads:
             )
             if not is_unchanged and time.monotonic() >= self._next_update_at:
                 started_s = time.thread_time()
-                self._traffic.update(time.time(), world, plan, etcd_connected=connected, in_outage=in_outage)
+                self._traffic.update(time.time(), world, plan, etcd_connected=connected, in_outage=in_outage, changes=changes)
                 self._checks.update(time.time(), world, plan)
                 self._last_inputs = (world, plan, connected, in_outage)
                 if (cost_s := time.thread_time() - started_s) > COSTLY_S:

@@ -21,6 +21,7 @@ from gtm.model.impairment import ImpairmentState
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import ClusterVerdict, RoutingPlan, ServicePlan
 from gtm.model.report import LocalityHealth
+from gtm.model.recent_changes import RecentChange
 from gtm.model.signals import Signal, latency_quantile_ms, merge_latency
 from gtm.model.world import World
 from gtm.routing.calls import failing_calls, gateways_to_restart
@@ -197,6 +198,7 @@ class TrafficTable:
         *,
         etcd_connected: bool = True,
         in_outage: frozenset[ServiceName] = frozenset(),
+        changes: Sequence[RecentChange] = (),
     ) -> None:
         """Take in a planning cycle. Without etcd, the signals are not current and count as no data."""
         demand = demand_of(world, self._demand)
@@ -210,7 +212,7 @@ class TrafficTable:
         fleet_changed |= uncounted != self._uncounted_clusters
         self._uncounted_clusters = uncounted
         demand_changed = changed_services(self._demand, demand)
-        broken = {name for _, judgement in broken_changes(world, plan, changes) for name in judgement.services}
+        broken = {name for _, each in broken_changes(world, plan, changes) for name in each.services}
         calls = failing_calls(world, broken) if etcd_connected else {}
         changed = [
             name

@@ -6,6 +6,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 
+from gtm.control.views.traffic import TrafficTable
 from gtm.incidents.change_verdict import UnknownCause, Verdict
 from gtm.incidents.shutdowns import services_shut_down
 from gtm.incidents.undo_machine import advance
@@ -59,6 +60,9 @@ def test_the_gateways_own_failures_are_named_and_undone_within_30_s(rate, resour
     (incident,) = named(streams)
     assert "audit record 1 by alice" in incident.summary
     assert incident.severity == ("critical" if share >= 0.2 else "warning")
+    table = TrafficTable()
+    table.update(0.0, streams.world, streams.plan, changes=streams.changes)
+    assert table.services(WEB)[0].health == "failing"
 
 
 @pytest.mark.parametrize("rate", [10, 1000])

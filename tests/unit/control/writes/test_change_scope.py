@@ -19,7 +19,7 @@ def zone(*addresses):
     spec = {
         "origin": "example.org",
         "ns": ["ns.example.net"],
-        "soa": {"primary": "ns.example.net", "contact": "dns.example.net"},
+        "soa": {"mname": "ns.example.net", "rname": "dns.example.net"},
         "records": [{"name": "www", "type": "A", "values": [each]} for each in addresses],
     }
     return DnsZone.model_validate({"metadata": {"name": "example"}, "spec": spec})
