@@ -110,7 +110,9 @@ class TrafficReads:
             )
             if not is_unchanged and time.monotonic() >= self._next_update_at:
                 started_s = time.thread_time()
-                self._traffic.update(time.time(), world, plan, etcd_connected=connected, in_outage=in_outage, changes=changes)
+                self._traffic.update(
+                    time.time(), world, plan, etcd_connected=connected, in_outage=in_outage, changes=changes
+                )
                 self._checks.update(time.time(), world, plan)
                 self._last_inputs = (world, plan, connected, in_outage)
                 if (cost_s := time.thread_time() - started_s) > COSTLY_S:

@@ -6,7 +6,7 @@ count in no total.
 """
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from typing import Literal, get_args
 
 import msgspec
@@ -20,8 +20,8 @@ from gtm.model.ids import ClusterName, EndpointCount, FractionOfOne, ServiceKey,
 from gtm.model.impairment import ImpairmentState
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import ClusterVerdict, RoutingPlan, ServicePlan
-from gtm.model.report import LocalityHealth
 from gtm.model.recent_changes import RecentChange
+from gtm.model.report import LocalityHealth
 from gtm.model.signals import Signal, latency_quantile_ms, merge_latency
 from gtm.model.world import World
 from gtm.routing.calls import failing_calls, gateways_to_restart
