@@ -212,23 +212,44 @@ Listener:
                         present_match: true
                   typed_config:
                     counters:
-                      '[0]':
-                        stat:
-                          name: errors_of_calls
-                          tags:
-                            (order):
-                            - gtm_calls
-                            gtm_attempt_count: (removed)
-                            gtm_calls:
-                              name: gtm_calls
-                              value_format: :%UPSTREAM_CLUSTER_RAW%
-                            gtm_destination: (removed)
-                            gtm_flags: (removed)
-                            gtm_grpc_status: (removed)
-                            gtm_host: (removed)
-                            gtm_listener: (removed)
-                            gtm_status: (removed)
+                    - stat:
+                        name: errors_of_calls
+                        tags:
+                        - name: gtm_calls
+                          value_format: :%UPSTREAM_CLUSTER_RAW%
+                      value_fixed: '1'
+                    histograms: (removed)
                 '[5]':
+                  filter:
+                    and_filter:
+                      filters:
+                        '[0]':
+                          duration_filter:
+                            comparison:
+                              op: GE
+                              value:
+                                default_value: 256
+                          or_filter: (removed)
+                        '[1]':
+                          not_health_check_filter: (removed)
+                          status_code_filter:
+                            comparison:
+                              op: GE
+                              value:
+                                default_value: 1
+                  typed_config:
+                    counters: (removed)
+                    histograms:
+                    - stat:
+                        name: latency_of_slow_calls
+                        tags:
+                        - name: gtm_slow_host
+                          value_format: '%CEL(xds.virtual_host_name)%'
+                        - name: gtm_destination
+                          value_format: '%UPSTREAM_CLUSTER_RAW%'
+                      unit: Milliseconds
+                      value_format: '%COMMON_DURATION(DS_RX_BEG:DS_TX_BEG:ms)%'
+                '[6]':
                   filter:
                     and_filter:
                       filters:
@@ -260,6 +281,35 @@ Listener:
                                     expression: ('grpc-status' in response.headers && response.headers['grpc-status']
                                       != '0') || ('grpc-status' in response.trailers && response.trailers['grpc-status']
                                       != '0')
+                          - and_filter:
+                              filters:
+                              - response_flag_filter:
+                                  flags:
+                                  - UT
+                                  - SI
+                                  - DT
+                                  - UMSDR
+                                  - UC
+                                  - UR
+                                  - UPE
+                              - extension_filter:
+                                  name: envoy.access_loggers.extension_filters.cel
+                                  typed_config:
+                                    '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                    expression: response.code != 101 && response.code_details != 'via_upstream'
+                                      && !response.code_details.startsWith('downstream')
+                          - and_filter:
+                              filters:
+                              - status_code_filter:
+                                  comparison:
+                                    op: GE
+                                    value:
+                                      default_value: 300
+                              - extension_filter:
+                                  name: envoy.access_loggers.extension_filters.cel
+                                  typed_config:
+                                    '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                    expression: response.code_details == 'direct_response'
                       - not_health_check_filter: {}
                   name: envoy.access_loggers.stats
                   typed_config:
@@ -623,45 +673,64 @@ Listener:
                                   && response.trailers['grpc-status'] in ['2', '4', '12', '13', '14', '15'])
                   typed_config:
                     counters:
-                      '[0]':
-                        stat:
-                          name: errors_by_cause
-                          tags:
-                            (order):
-                            - gtm_calls
-                            - gtm_cause
-                            gtm_attempt_count: (removed)
-                            gtm_calls:
-                              name: gtm_calls
-                              value_format: :%UPSTREAM_CLUSTER_RAW%
-                            gtm_cause:
-                              name: gtm_cause
-                              value_format: '%CEL((response.code_details == ''wasm_fail_stream'') ? ''wasm'' : (response.code_details
-                                in [''no_healthy_upstream'', ''cluster_not_found'']) ? ''no-upstream'' : (response.code_details.contains(''TLS_error'')
-                                || (has(upstream.transport_failure_reason) && upstream.transport_failure_reason.contains(''TLS_error''))
-                                || (''x-gtm-failure'' in response.headers && response.headers[''x-gtm-failure''].contains(''TLS_error'')))
-                                ? ''tls'' : ((response.code_details.contains(''connection_termination'') || (''x-gtm-failure''
-                                in response.headers && response.headers[''x-gtm-failure''].contains(''connection_termination'')))
-                                && ((''x-gtm-partner-call'' in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner''))
-                                || !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                                == ''@local''))) ? ''closed'' : (((true && response.code_details.contains(''upstream_reset_before_response_started'')
-                                && !response.code_details.contains(''overflow'')) || (''x-gtm-failure'' in response.headers
-                                && response.headers[''x-gtm-failure''].contains(''upstream_reset_before_response_started'')
-                                && !response.headers[''x-gtm-failure''].contains(''overflow''))) && (''x-gtm-partner-call''
-                                in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner'')
-                                || !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
-                                == ''@local''))) ? ''connection'' : (''x-gtm-partner-call'' in request.headers &&
-                                has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner'') && response.code_details.endsWith(''_timeout''))
-                                ? ''timeout'' : (''x-gtm-partner-call'' in request.headers && has(xds.cluster_name)
-                                && xds.cluster_name.endsWith(''|partner'') && response.code_details == ''via_upstream''
-                                && !(''x-gtm-failure'' in response.headers)) ? ''response'' : ''other'')%'
-                            gtm_destination: (removed)
-                            gtm_flags: (removed)
-                            gtm_grpc_status: (removed)
-                            gtm_host: (removed)
-                            gtm_listener: (removed)
-                            gtm_status: (removed)
+                    - stat:
+                        name: errors_by_cause
+                        tags:
+                        - name: gtm_calls
+                          value_format: :%UPSTREAM_CLUSTER_RAW%
+                        - name: gtm_cause
+                          value_format: '%CEL((response.code_details == ''wasm_fail_stream'') ? ''wasm'' : (response.code_details
+                            in [''no_healthy_upstream'', ''cluster_not_found'']) ? ''no-upstream'' : (response.code_details.contains(''TLS_error'')
+                            || (has(upstream.transport_failure_reason) && upstream.transport_failure_reason.contains(''TLS_error''))
+                            || (''x-gtm-failure'' in response.headers && response.headers[''x-gtm-failure''].contains(''TLS_error'')))
+                            ? ''tls'' : ((response.code_details.contains(''connection_termination'') || (''x-gtm-failure''
+                            in response.headers && response.headers[''x-gtm-failure''].contains(''connection_termination'')))
+                            && ((''x-gtm-partner-call'' in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner''))
+                            || !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local''))) ? ''closed'' : (((true && response.code_details.contains(''upstream_reset_before_response_started'')
+                            && !response.code_details.contains(''overflow'')) || (''x-gtm-failure'' in response.headers
+                            && response.headers[''x-gtm-failure''].contains(''upstream_reset_before_response_started'')
+                            && !response.headers[''x-gtm-failure''].contains(''overflow''))) && (''x-gtm-partner-call''
+                            in request.headers && has(xds.cluster_name) && xds.cluster_name.endsWith(''|partner'')
+                            || !(xds.upstream_host_metadata.filter_metadata[''envoy.transport_socket_match''][''gw'']
+                            == ''@local''))) ? ''connection'' : (''x-gtm-partner-call'' in request.headers && has(xds.cluster_name)
+                            && xds.cluster_name.endsWith(''|partner'') && response.code_details.endsWith(''_timeout''))
+                            ? ''timeout'' : (''x-gtm-partner-call'' in request.headers && has(xds.cluster_name)
+                            && xds.cluster_name.endsWith(''|partner'') && response.code_details == ''via_upstream''
+                            && !(''x-gtm-failure'' in response.headers)) ? ''response'' : ''other'')%'
+                      value_fixed: '1'
+                    histograms: (removed)
                 '[4]':
+                  filter:
+                    and_filter:
+                      filters:
+                        '[0]':
+                          duration_filter:
+                            comparison:
+                              op: GE
+                              value:
+                                default_value: 256
+                          or_filter: (removed)
+                        '[1]':
+                          not_health_check_filter: (removed)
+                          status_code_filter:
+                            comparison:
+                              op: GE
+                              value:
+                                default_value: 1
+                  typed_config:
+                    counters: (removed)
+                    histograms:
+                    - stat:
+                        name: latency_of_slow_calls
+                        tags:
+                        - name: gtm_slow_host
+                          value_format: '%CEL(xds.virtual_host_name)%'
+                        - name: gtm_destination
+                          value_format: '%UPSTREAM_CLUSTER_RAW%'
+                      unit: Milliseconds
+                      value_format: '%COMMON_DURATION(DS_RX_BEG:DS_TX_BEG:ms)%'
+                '[5]':
                   filter:
                     and_filter:
                       filters:
@@ -693,6 +762,35 @@ Listener:
                                     expression: ('grpc-status' in response.headers && response.headers['grpc-status']
                                       != '0') || ('grpc-status' in response.trailers && response.trailers['grpc-status']
                                       != '0')
+                          - and_filter:
+                              filters:
+                              - response_flag_filter:
+                                  flags:
+                                  - UT
+                                  - SI
+                                  - DT
+                                  - UMSDR
+                                  - UC
+                                  - UR
+                                  - UPE
+                              - extension_filter:
+                                  name: envoy.access_loggers.extension_filters.cel
+                                  typed_config:
+                                    '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                    expression: response.code != 101 && response.code_details != 'via_upstream'
+                                      && !response.code_details.startsWith('downstream')
+                          - and_filter:
+                              filters:
+                              - status_code_filter:
+                                  comparison:
+                                    op: GE
+                                    value:
+                                      default_value: 300
+                              - extension_filter:
+                                  name: envoy.access_loggers.extension_filters.cel
+                                  typed_config:
+                                    '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                    expression: response.code_details == 'direct_response'
                       - not_health_check_filter: {}
                   name: envoy.access_loggers.stats
                   typed_config:

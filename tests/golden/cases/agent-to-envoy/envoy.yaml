@@ -133,6 +133,7 @@ Listener:
                 '[2]': (removed)
                 '[3]': (removed)
                 '[4]': (removed)
+                '[5]': (removed)
                 envoy.access_loggers.stdout:
                   filter:
                     or_filter:
@@ -271,6 +272,7 @@ Listener:
                 '[1]': (removed)
                 '[2]': (removed)
                 '[3]': (removed)
+                '[4]': (removed)
                 envoy.access_loggers.stdout:
                   filter:
                     or_filter:

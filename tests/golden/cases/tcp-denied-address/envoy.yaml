@@ -1774,6 +1774,27 @@ TypedExtensionConfig:
                 value_format: shop/db
             value_fixed: '1'
           stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/db
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
       access_log_options:
         access_log_flush_interval: 2.500s
       backoff_options:
@@ -1878,6 +1899,27 @@ TypedExtensionConfig:
                 value_format: '%RESPONSE_FLAGS%'
               - name: gtm_dialled
                 value_format: shop/db
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/db
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
             value_fixed: '1'
           stat_prefix: gtm_attempts
       access_log_options:
@@ -2002,6 +2044,27 @@ TypedExtensionConfig:
                 value_format: shop/db
             value_fixed: '1'
           stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/db
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
       access_log_options:
         access_log_flush_interval: 2.500s
       backoff_options:
@@ -2099,6 +2162,27 @@ TypedExtensionConfig:
                 value_format: '%RESPONSE_FLAGS%'
               - name: gtm_dialled
                 value_format: shop/old
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/old
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
             value_fixed: '1'
           stat_prefix: gtm_attempts
       access_log_options:
@@ -2203,6 +2287,27 @@ TypedExtensionConfig:
                 value_format: '%RESPONSE_FLAGS%'
               - name: gtm_dialled
                 value_format: shop/old
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/old
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
             value_fixed: '1'
           stat_prefix: gtm_attempts
       access_log_options:

@@ -737,6 +737,33 @@ Listener:
             - filter:
                 and_filter:
                   filters:
+                  - duration_filter:
+                      comparison:
+                        op: GE
+                        value:
+                          default_value: 256
+                  - status_code_filter:
+                      comparison:
+                        op: GE
+                        value:
+                          default_value: 1
+              name: envoy.access_loggers.stats
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+                histograms:
+                - stat:
+                    name: latency_of_slow_calls
+                    tags:
+                    - name: gtm_slow_host
+                      value_format: '%CEL(xds.virtual_host_name)%'
+                    - name: gtm_destination
+                      value_format: '%UPSTREAM_CLUSTER_RAW%'
+                  unit: Milliseconds
+                  value_format: '%COMMON_DURATION(DS_RX_BEG:DS_TX_BEG:ms)%'
+                stat_prefix: gtm_attempts
+            - filter:
+                and_filter:
+                  filters:
                   - or_filter:
                       filters:
                       - status_code_filter:
@@ -765,6 +792,34 @@ Listener:
                                 expression: ('grpc-status' in response.headers && response.headers['grpc-status']
                                   != '0') || ('grpc-status' in response.trailers && response.trailers['grpc-status']
                                   != '0')
+                      - and_filter:
+                          filters:
+                          - response_flag_filter:
+                              flags:
+                              - UT
+                              - SI
+                              - DT
+                              - UMSDR
+                              - UC
+                              - UR
+                              - UPE
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: response.code != 101 && response.code_details != 'via_upstream' && !response.code_details.startsWith('downstream')
+                      - and_filter:
+                          filters:
+                          - status_code_filter:
+                              comparison:
+                                op: GE
+                                value:
+                                  default_value: 300
+                          - extension_filter:
+                              name: envoy.access_loggers.extension_filters.cel
+                              typed_config:
+                                '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                expression: response.code_details == 'direct_response'
                   - not_health_check_filter: {}
               name: envoy.access_loggers.stats
               typed_config:
@@ -4392,6 +4447,27 @@ TypedExtensionConfig:
                 value_format: shop/db
             value_fixed: '1'
           stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/db
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
       access_log_options:
         access_log_flush_interval: 2.500s
       backoff_options:
@@ -4542,6 +4618,27 @@ TypedExtensionConfig:
                 value_format: shop/db
             value_fixed: '1'
           stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/db
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
       access_log_options:
         access_log_flush_interval: 2.500s
       backoff_options:
@@ -4644,6 +4741,27 @@ TypedExtensionConfig:
                 value_format: '%RESPONSE_FLAGS%'
               - name: gtm_dialled
                 value_format: shop/db
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/db
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
             value_fixed: '1'
           stat_prefix: gtm_attempts
       access_log_options:
@@ -4752,6 +4870,27 @@ TypedExtensionConfig:
                 value_format: shop/db
             value_fixed: '1'
           stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/db
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
       access_log_options:
         access_log_flush_interval: 2.500s
       backoff_options:
@@ -4857,6 +4996,27 @@ TypedExtensionConfig:
                 value_format: shop/db
             value_fixed: '1'
           stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/db
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
       access_log_options:
         access_log_flush_interval: 2.500s
       backoff_options:
@@ -4960,6 +5120,27 @@ TypedExtensionConfig:
                 value_format: shop/db
             value_fixed: '1'
           stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/db
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
       access_log_options:
         access_log_flush_interval: 2.500s
       backoff_options:
@@ -5061,6 +5242,27 @@ TypedExtensionConfig:
                 value_format: '%RESPONSE_FLAGS%'
               - name: gtm_dialled
                 value_format: shop/db
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/db
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
             value_fixed: '1'
           stat_prefix: gtm_attempts
       access_log_options:
@@ -5185,6 +5387,27 @@ TypedExtensionConfig:
                 value_format: shop/db
             value_fixed: '1'
           stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/db
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
       access_log_options:
         access_log_flush_interval: 2.500s
       backoff_options:
@@ -5286,6 +5509,27 @@ TypedExtensionConfig:
                 value_format: '%RESPONSE_FLAGS%'
               - name: gtm_dialled
                 value_format: shop/db
+            value_fixed: '1'
+          stat_prefix: gtm_attempts
+      - filter:
+          log_type_filter:
+            types:
+            - TcpConnectionEnd
+        name: envoy.access_loggers.stats
+        typed_config:
+          '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+          counters:
+          - stat:
+              name: errors_and_connections
+              tags:
+              - name: gtm_destination
+                value_format: '%UPSTREAM_CLUSTER_RAW%'
+              - name: gtm_flags
+                value_format: '%RESPONSE_FLAGS%'
+              - name: gtm_tcp_service
+                value_format: shop/db
+              - name: gtm_ended_by
+                value_format: '%CONNECTION_TERMINATION_DETAILS%'
             value_fixed: '1'
           stat_prefix: gtm_attempts
       access_log_options:
