@@ -7,12 +7,13 @@ from collections.abc import Collection, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
-from gtm.control.preview.losses import MAX_WARNINGS, describe_losses
+from gtm.control.preview.losses import MAX_WARNINGS, LossKind, describe_losses
 from gtm.control.preview.warnings import PreviewStep, preview
 from gtm.control.writes.proposed_state import changes_behavior
 from gtm.model.document import Document
 from gtm.model.ids import DocumentKey
 from gtm.model.plan import RoutingPlan
+from gtm.model.recent_changes import ChangeScope
 from gtm.model.world import World
 from gtm.runtime.supervision import log_and_suppress
 
@@ -36,21 +37,47 @@ async def breakage_warnings(
     written = [each for each in documents_to_write if changes_behavior(world.documents.get(each.key), each)]
     if not (written or keys_to_delete):
         return []
+    finished, problem = await _run(
+        preview(world, written, keys_to_delete, current_plan, observe_by_default), time_limit_s
+    )
+    warnings = list(describe_losses(world, [loss for step in finished for loss in step.losses]))
+    warnings += [str(finding) for step in finished for finding in step.findings[:MAX_WARNINGS]]
+    return [*warnings, f"warning: the preview {problem}, {_UNCHECKED}"] if problem else warnings
+
+
+async def previewed_scope(
+    world: World,
+    documents_to_write: Sequence[Document],
+    keys_to_delete: Collection[DocumentKey],
+    current_plan: RoutingPlan | None = None,
+    *,
+    observe_by_default: bool = False,
+) -> ChangeScope:
+    """Return what a change takes away, for its verdict. A change with an incomplete preview cannot pass."""
+    pending = preview(world, documents_to_write, keys_to_delete, current_plan, observe_by_default)
+    steps, problem = await _run(pending, TIME_LIMIT_S)
+    losses = [loss for step in steps for loss in step.losses]
+    names = {host for loss in losses if loss.kind is LossKind.DNS_ANSWERS for host in loss.hosts}
+    return ChangeScope(
+        losing=tuple(sorted({loss.service for loss in losses} - {""})),
+        lost_names=tuple(sorted(names)),
+        unmeasured=(f"what the change removes, because the preview {problem}",) if problem else (),
+    )
+
+
+async def _run(pending: Iterator[PreviewStep], time_limit_s: float) -> tuple[list[PreviewStep], str]:
+    """Return the finished steps, and what went wrong."""
     steps: list[PreviewStep] = []
     abandoned = threading.Event()
     problem = f"did not finish within {max(time_limit_s, 0):.0f} s"
     try:
         with suppress(TimeoutError):
             async with asyncio.timeout(time_limit_s):
-                pending = preview(world, written, keys_to_delete, current_plan, observe_by_default)
                 loop = asyncio.get_running_loop()
                 problem = await loop.run_in_executor(_executor, _collect, pending, steps, abandoned)
     finally:
         abandoned.set()
-    finished = list(steps)
-    warnings = list(describe_losses(world, [loss for step in finished for loss in step.losses]))
-    warnings += [str(finding) for step in finished for finding in step.findings[:MAX_WARNINGS]]
-    return [*warnings, f"warning: the preview {problem}, {_UNCHECKED}"] if problem else warnings
+    return list(steps), problem
 
 
 def _collect(pending: Iterator[PreviewStep], steps: list[PreviewStep], abandoned: threading.Event) -> str:
