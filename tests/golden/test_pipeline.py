@@ -5,11 +5,13 @@ from functools import reduce
 
 import pytest
 
+from gtm.model.persistent_map import Map
+from gtm.xds.findings import gateway_findings
 from gtm.xds.gates.envoy_gates import EnvoyGates
 from gtm.xds.link_checks import LinkCheckInserter
 from gtm.xds.pipeline import ReplicaPipeline, add_runtime_layer
 from gtm.xds.validation import check_snapshot
-from tests.golden.render import case_names, envoy_output, outputs, published, run_agent
+from tests.golden.render import case_names, envoy_output, outputs, published, run_agent, world_of
 
 STEP_NAMES = [step.__name__ for step in ReplicaPipeline(EnvoyGates("", "")).steps()]
 
@@ -17,6 +19,12 @@ STEP_NAMES = [step.__name__ for step in ReplicaPipeline(EnvoyGates("", "")).step
 @pytest.mark.parametrize("case", case_names())
 def test_the_final_output_is_valid(case):
     assert check_snapshot(published(case).snapshot) == []
+
+
+@pytest.mark.parametrize("case", case_names())
+def test_the_check_of_a_write_accepts_the_input(case):
+    world = world_of(case)
+    assert gateway_findings(world.evolve(gateways=Map(dict.fromkeys(world.clusters(), Map())))) == {}
 
 
 def output_without(case, step_name):
