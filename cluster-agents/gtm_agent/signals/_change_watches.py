@@ -29,7 +29,7 @@ from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad
 HISTORY_INTERVALS = round(WATCH_WINDOW_S / INTERVAL_S)
 QUOTA_PERIOD_S = 60.0
 """An ordinary quota rejects every call until its period ends, and none at the start of the next."""
-MAX_SAMPLES = 1000
+MAX_SAMPLES = 500
 
 _Kind = tuple[str, int]
 """The outcome and status of an `OutcomeCount`."""
