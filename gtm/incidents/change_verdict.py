@@ -122,6 +122,19 @@ class _Doubt(NamedTuple):
     service: ServiceName = ""
 
 
+class _Excess(NamedTuple):
+    """The calls with one outcome and status beyond the baseline's mean, in all clusters."""
+
+    outcome: str
+    status: int
+    excess: float
+    variance: float
+
+    @property
+    def has_fallen(self) -> bool:
+        return _is_clear(-self.excess, self.variance, NOISE_DEVIATIONS / 2)
+
+
 @dataclass(frozen=True, slots=True)
 class _Calls:
     """One service's requests, or its connections, since a change. The samples are by calling cluster."""
@@ -149,7 +162,16 @@ class _Calls:
         variance = sum(each.variance(each.usual_per_s * each.window_s) for each in self.samples.values())
         return lost if _is_clear(lost, variance) else 0.0
 
-    def describe(self, count: float, example: OutcomeCount) -> str:
+    def excesses(self) -> list[_Excess]:
+        """The highest status, and the slowest calls, come first."""
+        excess, variance = (defaultdict[tuple[str, int], float](float) for _ in range(2))
+        for sample in self.samples.values():
+            for each in sample.outcomes:
+                excess[each.outcome, each.status] += each.count - each.expected
+                variance[each.outcome, each.status] += sample.variance(each.expected)
+        return [_Excess(*kind, excess[kind], variance[kind]) for kind in sorted(excess, reverse=True)]
+
+    def describe(self, count: float, example: OutcomeCount | _Excess) -> str:
         predicate = _PREDICATES.get(example.outcome, "get status {status} from the gateways")
         noun = "connections" if self.is_tcp else "calls"
         predicate = "are closed by the gateways" if self.is_tcp else predicate.format(status=example.status)
@@ -281,11 +303,15 @@ def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, cal
         may_be_added = each.outcome == Outcome.REDIRECTED or each.began_s >= ONSET_S
         return each.reports > 1 and (not may_be_added or calls.lost_successes > 0)
 
-    blamed = [(name, each) for name, sample in calls.samples.items() for each in sample.failures]
-    rise = sum(each.count - each.expected for _, each in blamed)
-    blamed = [(name, each) for name, each in blamed if is_blamed(each)]
+    blamed = [
+        (name, each) for name, sample in calls.samples.items() for each in sample.failures if is_blamed(each)
+    ]
     count = sum(each.new for _, each in blamed)
-    if count < MIN_CALLS or 2 * rise < count or not any(each.is_ongoing for _, each in blamed):
+    # Calls that failed in another way before are no worse off.
+    replaced = sum(
+        -each.excess for each in calls.excesses() if each.outcome != Outcome.SLOW and each.has_fallen
+    )
+    if count < max(MIN_CALLS, 2 * replaced) or not any(each.is_ongoing for _, each in blamed):
         return
     # After the watch, only the clusters with failures have a sample.
     elsewhere_per_s = 0.0 if calls.is_tcp else _load_elsewhere(world, calls.service, calls.samples)
@@ -360,17 +386,14 @@ def _is_tested(calls: _Calls) -> bool:
 
 
 def _doubts_about_calls(change: RecentChange, calls: _Calls) -> Iterator[_Doubt]:
-    """Failures that only the change's configuration can cause count at any share."""
-    by_kind = defaultdict[tuple[str, int], list[tuple[ChangeSample, OutcomeCount]]](list)
-    for sample in calls.samples.values():
-        for each in sample.outcomes:
-            by_kind[each.outcome, each.status].append((sample, each))
-    own, has_slow_calls = _CONFIGURED & _possible_outcomes(change), False
-    for (outcome, _), counts in sorted(by_kind.items(), reverse=True):
-        excess = sum(each.count - each.expected for _, each in counts)
-        if not _is_clear(excess, sum(sample.variance(each.expected) for sample, each in counts)):
+    """Less evidence suffices for failures that the change can cause, and any share if only it can."""
+    possible, has_slow_calls = _possible_outcomes(change), False
+    own = _CONFIGURED & possible
+    for each in calls.excesses():
+        outcome, excess = each.outcome, each.excess
+        if not _is_clear(excess, each.variance, NOISE_DEVIATIONS / (2 if outcome in possible else 1)):
             continue
-        text = calls.describe(excess, counts[0][1])
+        text = calls.describe(excess, each)
         if outcome == Outcome.SLOW:
             if excess >= max(MIN_CALLS, _MIN_SHARE * calls.total) and not has_slow_calls:
                 has_slow_calls = True
@@ -426,9 +449,9 @@ def _is_down(plan: RoutingPlan, service: ServiceName) -> bool:
     return not any(each.healthy or each.degraded for each in plan.services[service].clusters.values())
 
 
-def _is_clear(excess: float, variance: float) -> bool:
+def _is_clear(excess: float, variance: float, deviations: float = NOISE_DEVIATIONS) -> bool:
     """Return whether chance cannot explain a difference. It can explain one or two calls of any kind."""
-    return excess > 2 and excess > NOISE_DEVIATIONS * math.sqrt(variance)
+    return excess > 2 and excess > deviations * math.sqrt(variance)
 
 
 def _clauses(texts: Sequence[str]) -> str:

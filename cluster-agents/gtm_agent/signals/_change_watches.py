@@ -210,7 +210,8 @@ def _advance(sample: ChangeSample, interval: _Interval, newest: int, *, is_open:
         outcomes[kind] = OutcomeCount(outcome=kind[0], status=kind[1])
     successes, usual = interval.counts[_SUCCESS], sample.usual_per_s * interval.duration_s
     # A scanner's failures grow with time, and a service's own with its traffic.
-    scaled_s = interval.duration_s * max(1.0, successes / max(usual, MIN_CALLS))
+    has_grown = usual and successes > max(MIN_CALLS, _with_noise(usual))
+    scaled_s = interval.duration_s * (successes / max(usual, MIN_CALLS) if has_grown else 1.0)
     window_s = sample.window_s + interval.duration_s
     for kind, each in outcomes.items():
         count, expected = interval.counts[kind], each.usual_per_s * scaled_s
