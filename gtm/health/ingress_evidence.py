@@ -8,6 +8,7 @@ from gtm.health.ingress_hosts import Ingress
 from gtm.health.ingress_rule import NO_RESPONSE, Grade, HostReply, PortResult
 from gtm.health.target_quorum import INGRESS_KEY_SUFFIX
 from gtm.model.vote import AddressVote, PortEvidence, Reply, TargetVotes
+from gtm.model.world import World
 
 
 class History(NamedTuple):
@@ -18,8 +19,8 @@ class History(NamedTuple):
     had_valid_certificate: bool = False
 
     def at(self, path: str) -> "History":
-        """Of another path, only the fact that the host has responded carries over."""
-        return self._replace(path=path, best=self.best and Grade.ERROR)
+        """Of another path, only the fact that the host has given no 5xx carries over."""
+        return self._replace(path=path, best=self.best and min(self.best, Grade.NOT_FOUND))
 
 
 class StoredPort(NamedTuple):
@@ -33,7 +34,9 @@ class StoredPort(NamedTuple):
     history: History
 
 
-def port_vote(cluster: str, reply: HostReply | None, history: History, *, is_down: bool) -> AddressVote:
+def port_vote(
+    cluster: str, reply: HostReply | None, history: History, *, is_down: bool, has_new_rejection: bool
+) -> AddressVote:
     """Return an entry of `TargetVotes.hosts`."""
     evidence = PortEvidence(
         cluster=cluster,
@@ -45,6 +48,7 @@ def port_vote(cluster: str, reply: HostReply | None, history: History, *, is_dow
         status=reply.status if reply else 0,
         best_grade=None if history.best is None else history.best.value,
         had_valid_certificate=history.had_valid_certificate,
+        has_new_rejection=has_new_rejection,
     )
     return AddressVote(not is_down, reply.reason if reply and is_down else "", not reply, evidence=evidence)
 
@@ -73,6 +77,18 @@ def stored_results(
     return results
 
 
+def newly_rejecting_clusters(world: World) -> set[str]:
+    """Return the clusters that have just started to reject a check. Their other checks may follow."""
+    return {
+        entry.evidence.cluster
+        for by_witness in world.target_votes.values()
+        for vote in by_witness.values()
+        for ports in (vote.hosts or {}).values()
+        for entry in ports.values()
+        if entry.evidence and entry.evidence.has_new_rejection
+    }
+
+
 def _kind(reply: HostReply) -> Reply:
     if reply.responds:
         return Reply.SUCCESS if reply.is_up else Reply.OTHER
@@ -98,7 +114,7 @@ def _ungraded(
     if evidence.reply is Reply.SUCCESS:
         return HostReply(Grade.SUCCESS), history._replace(best=Grade.SUCCESS)
     if evidence.reply is Reply.OTHER:
-        return HostReply(Grade.OTHER), history
+        return HostReply(Grade.REJECTED), history
     if has_left and not entry.healthy:
         status = 503 if evidence.reply is Reply.GATEWAY_ERROR else 0
         return HostReply(Grade.UNAVAILABLE, status, entry.reason), history

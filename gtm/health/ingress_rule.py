@@ -5,9 +5,10 @@
 2. A host's best grade is kept by cluster, port and IP version.
 3. A host is down at an address if it gives 5xx there while another cluster gives 2xx. So does a 404, if the
    host has given 2xx in this cluster. The other 2xx must have no `Age`, and its agent must be alive.
+   A witness that has never seen the cluster with its agent also counts a request that hangs.
 4. It is also down if it has fallen from its best to an error. While the agent is silent, any fall counts.
 5. Line 4 is waived if the witness sees other clusters and none is better, unless the agent is silent and the
-   grade is the lowest.
+   grade is the lowest or the host is down already.
 6. A 2xx without `Age` on either port makes a host up instead. A closed port 80 is ignored if port 443
    responds, other than with 404.
 7. A host that is down leaves that address. An address leaves if two applications are down there, and none up.
@@ -21,6 +22,7 @@ results grow old. Witnesses vote by this rule, and the commands that predict a f
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import Enum, IntEnum
+from http import HTTPStatus
 from typing import NamedTuple
 
 from gtm.health.ingress_hosts import CheckedHost, Ingress
@@ -30,7 +32,6 @@ from gtm.model.vote import IngressCause
 RESULT_LIFETIME_S = 30.0
 NEVER = float("-inf")
 _MIN_APPLICATIONS = 2
-_NOT_FOUND = 404
 
 
 class Grade(IntEnum):
@@ -40,9 +41,16 @@ class Grade(IntEnum):
     """502 to 504, or no response."""
     ERROR = 1
     """Another 5xx, or a response with a certificate that has expired since the witness saw it valid."""
-    OTHER = 2
-    """3xx, 4xx, or a demand for a client certificate."""
-    SUCCESS = 3
+    NOT_FOUND = 2
+    """404, which is also what an ingress controller gives without its routes."""
+    REJECTED = 3
+    """403, 429, or a demand for a client certificate. The request may never reach the cluster."""
+    OTHER = 4
+    """3xx, or another 4xx."""
+    SUCCESS = 5
+
+
+_GRADE_BY_STATUS = {403: Grade.REJECTED, 404: Grade.NOT_FOUND, 429: Grade.REJECTED}
 
 
 class HostReply(NamedTuple):
@@ -55,17 +63,12 @@ class HostReply(NamedTuple):
     """A cache adds `Age`, and may go on serving a page after the cluster behind it has died."""
     is_certificate_expired: bool | None = None
     at_s: float = NEVER
+    hangs: bool = False
+    """Whether the request timed out after the address had accepted the connection."""
 
     def __int__(self) -> int:
-        """The rank for rise and fall. It splits `Grade.OTHER`, and a first error takes no effect at once."""
-        if self.grade is Grade.OTHER:
-            return 1 if self.status == _NOT_FOUND else 2 if self.is_rejection else 3
-        return 4 if self.grade is Grade.SUCCESS else self.grade - 1
-
-    @property
-    def is_rejection(self) -> bool:
-        """Whether a firewall or a demand for a client certificate may keep the check from the cluster."""
-        return self.grade is Grade.OTHER and self.status in (0, 403, 429)
+        """The rank for rise and fall. A first error takes no effect at once."""
+        return self.grade - Grade.ERROR
 
     @property
     def responds(self) -> bool:
@@ -103,13 +106,16 @@ class PortResult(NamedTuple):
     trend: Trend | None = None
     is_recent: bool = True
     """Whether the reply is younger than `RESULT_LIFETIME_S`."""
+    lacks_history: bool = False
+    """Whether the agent has been silent since the witness started without stored votes."""
 
     @property
     def is_error(self) -> bool:
         """Whether line 3 applies. A host that has only given 502 to 504 does not recover by timing out."""
-        if self.reply.status == _NOT_FOUND:
+        if self.reply.status == HTTPStatus.NOT_FOUND:
             return self.best is Grade.SUCCESS
-        return self.reply.status >= 500 or (self.best is Grade.UNAVAILABLE and not self.reply.responds)
+        is_reachable = self.best is Grade.UNAVAILABLE or (self.lacks_history and self.reply.hangs)
+        return self.reply.status >= 500 or (is_reachable and not self.reply.responds)
 
     def has_fallen(self, *, is_silent: bool) -> bool:
         """Return whether line 4 applies."""
@@ -156,7 +162,7 @@ def grade_response(status: int, *, has_age_header: bool = False) -> HostReply:
     if status >= 500:
         grade = Grade.UNAVAILABLE if 502 <= status <= 504 else Grade.ERROR
     else:
-        grade = Grade.SUCCESS if 200 <= status <= 299 else Grade.OTHER
+        grade = Grade.SUCCESS if 200 <= status <= 299 else _GRADE_BY_STATUS.get(status, Grade.OTHER)
     return HostReply(grade, status, f"HTTP {status}", has_age_header)
 
 
@@ -166,7 +172,7 @@ def failed_ports(here: HostAtAddress) -> dict[int, PortResult]:
         return {}
     uses_tls = here.host.uses_tls_by_port
     serves_tls = any(
-        uses_tls.get(port) and each.reply.responds and each.reply.status != _NOT_FOUND
+        uses_tls.get(port) and each.reply.responds and each.reply.status != HTTPStatus.NOT_FOUND
         for port, each in here.ports.items()
     )
     return {
@@ -281,7 +287,7 @@ def _is_down(port: int, here: HostAtAddress, places: Sequence[HostAtAddress], *,
         if each.reply.is_up or (was_down and each.reply.grade is Grade.SUCCESS)
     ]
     if result.has_fallen(is_silent=here.is_silent):
-        if not _can_be_waived(port, here, places):
+        if (was_down and here.is_silent) or not _can_be_waived(port, here, places):
             return True
         better += _better(port, here, places)
     return any(was_down or each.trend is not Trend.FAILING for each in better)

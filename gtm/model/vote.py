@@ -203,6 +203,8 @@ class PortEvidence(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_def
     best_grade: int | None = None
     """The best grade of those responses at this `path`. Stored votes may lack the grades."""
     had_valid_certificate: bool = False
+    has_new_rejection: bool = False
+    """Whether the latest request was rejected, as by a firewall, and `reply` does not show that yet."""
 
 
 class AddressVote(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
@@ -233,7 +235,7 @@ class AddressVote(msgspec.Struct, frozen=True, gc=False, omit_defaults=True):
     failing_everywhere: tuple[tuple[str, str], ...] = ()
     """The first hosts that fail the default HTTP check in every cluster that the witness sees, and how."""
     is_uncompared: bool = False
-    """Whether it passes only because the witness has found no better cluster than this bad reply."""
+    """Whether it passes despite a bad reply, for lack of a better cluster or of repeated checks."""
 
     @property
     def failure(self) -> CheckFailure:

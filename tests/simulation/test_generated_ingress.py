@@ -187,6 +187,34 @@ def test_a_witness_without_its_best_grades_keeps_no_lost_site():
     assert violated(history) == set()
 
 
+WITNESSES = ("eu", "us", "ap", "gtm-eu", "gtm-us", "gtm-ap")
+
+
+def restarts_without_state(at_s):
+    return tuple(Restart(name, at_s, keeps_state=False) for name in WITNESSES)
+
+
+def test_a_lost_site_that_hangs_leaves_although_every_witness_has_lost_its_votes():
+    fleet = three_sites(failure="504", failure_delay_s=10)
+    assert violated(History(fleet, (LOSS,), restarts_without_state(20), duration_s=60)) == set()
+
+
+def test_witnesses_without_their_votes_keep_a_silent_cluster_that_drops_their_connections():
+    fleet = three_sites()
+    eu, *others = fleet.balancers
+    fleet = replace(fleet, balancers=(replace(eu, firewall="drop", blocked_sites=fleet.sites), *others))
+    history = History(fleet, (Change("silent-agent", "eu", 0),), restarts_without_state(20), duration_s=65)
+    assert violated(history) == set()
+
+
+def test_a_restarted_witness_does_not_outvote_the_other_at_its_site():
+    fleet = replace(
+        three_sites(failure="504", failure_delay_s=10), routing={"strategy": "spray", "withoutQuorum": "hold"}
+    )
+    history = History(fleet, (LOSS,), (Restart("gtm-us", 30, keeps_state=True),), duration_s=60)
+    assert violated(history) == set()
+
+
 def mislead_witnesses(monkeypatch, status):
     """Once a history has changed anything, the checks of eu get `status`. Visitors still get the truth."""
     real_request = Truth.request

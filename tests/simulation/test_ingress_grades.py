@@ -174,6 +174,26 @@ def test_a_new_path_starts_with_its_own_best_grade():
     assert nothing_moves(fleet, 30)
 
 
+def test_an_error_at_a_new_path_is_a_fall():
+    fleet = IngressFleet(THREE[:1], errors=dict.fromkeys(CLUSTERS, Response(302)))
+    fleet.export("shop/a", path="/v2")
+    fleet.errors["eu"] = "HTTP 500"
+    fleet.run(30)
+    assert fleet.served_by("us") == THREE[:1]
+
+
+def test_whatif_stops_saying_yes_at_the_first_rejected_request():
+    fleet = IngressFleet(THREE)
+    fleet.errors["eu", SHOP_A] = "HTTP 429"
+    fleet.run(6)
+    gaps = verdict(fleet).gaps
+    assert [gap.service for gap in gaps] == THREE
+    assert all("it rejects gtm's requests" in gap.reason for gap in gaps)
+    fleet.errors.clear()
+    assert nothing_moves(fleet, 6)
+    assert verdict(fleet).is_plain_yes
+
+
 def test_a_cluster_gets_no_more_requests_for_three_addresses_than_for_one_until_a_check_fails():
     def requests_in(seconds):
         fleet.requests.clear()

@@ -338,6 +338,8 @@ class HttpResult(NamedTuple):
     demands_client_certificate: bool = False
     is_certificate_expired: bool | None = None
     """None unless the server has presented a certificate that is valid or has expired."""
+    hangs: bool = False
+    """Whether the request timed out after the server had accepted the connection."""
 
 
 def _result_of(head: h11.Response) -> HttpResult:
@@ -364,6 +366,7 @@ class HttpRequester(AddressChecker):
             None,
             failure=str(failure),
             is_timeout=self._has_timed_out,
+            hangs=self._has_timed_out and self.connect_failure is None,
             demands_client_certificate=failure == CLIENT_CERTIFICATE_REQUIRED,
         )
 

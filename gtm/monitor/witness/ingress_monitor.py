@@ -85,6 +85,8 @@ class IngressMonitor:
             return
         stored = _votes_by_address(own_votes)
         # Clusters' reports load one by one, and the first new vote replaces the whole stored one.
+        if self._unlisted_votes is None and not stored:
+            self.results.clusters_without_history = {c for each in ingresses.values() for c in each.clusters}
         self._unlisted_votes = unlisted = stored if self._unlisted_votes is None else self._unlisted_votes
         left = {address for address, votes in (unlisted | stored).items() if _has_left(votes.values())}
         self.results.restore(stored_ports(ingresses, own_votes.values()), left, now_s)
@@ -107,6 +109,7 @@ class IngressMonitor:
     def set_silent_clusters(self, clusters: Collection[str], now_s: float) -> None:
         """Name the clusters whose agents are silent."""
         before, self._silent_clusters = self._silent_clusters, frozenset(clusters)
+        self.results.clusters_without_history &= self._silent_clusters
         if before != self._silent_clusters:
             self._evaluate_at = now_s
             fell_silent = self._silent_clusters - before
@@ -114,6 +117,7 @@ class IngressMonitor:
                 if ingress.clusters & fell_silent:
                     self._schedules[address].start_sweep()
                 if ingress.clusters & (self._silent_clusters ^ before):
+                    self.changed_services.update(ingress.services)
                     for host in ingress.hosts.values():
                         self._refresh(host, address, now_s)
 
@@ -125,6 +129,7 @@ class IngressMonitor:
     def due(self, now_s: float) -> list[IngressRequest]:
         """Return the requests to start now."""
         troubled = set(self._silent_clusters)
+        self.results.clusters_without_history &= troubled
         for address, hosts in self._failing_hosts.items():
             troubled.update(self.ingresses[address].clusters if hosts else ())
         return [
@@ -172,7 +177,7 @@ class IngressMonitor:
 
     def vote(self, service: ServiceKey) -> TargetVotes:
         """An address gets a passing vote only after a response, because the witness may have no route."""
-        targets, entries, down, uncompared = {}, [], self.departures.hosts, self.departures.uncompared
+        targets, entries, down = {}, [], self.departures.hosts
         for address in self._addresses_by_service.get(service, ()):
             ingress, key = self.ingresses[address], (service, address)
             is_checked = address in self._responding_addresses and service in ingress.services
@@ -184,7 +189,7 @@ class IngressMonitor:
                     result,
                     clusters=clusters,
                     failing_everywhere=self._failing_everywhere(address, own),
-                    is_uncompared=result.healthy and any((address, host) in uncompared for host in own),
+                    is_uncompared=result.healthy and any(self._is_in_doubt(key, host) for host in own),
                 )
                 targets[address + INGRESS_KEY_SUFFIX] = {address: result}
             entries += [
@@ -196,6 +201,16 @@ class IngressMonitor:
             entries = sorted(entries, key=lambda entry: entry[0])[:MAX_STORED_HOSTS]
         hosts = {name: ports for _, name, ports in entries}
         return TargetVotes(targets=targets, hosts=hosts) if hosts else TargetVotes(targets=targets)
+
+    def _is_in_doubt(self, key: _ServiceAndAddress, host: str) -> bool:
+        """A witness that restarts counts its failures again, and must not outvote the others meanwhile."""
+        _, address = key
+        return (address, host) in self.departures.uncompared or (
+            key in self._passes_until
+            and host in self._failing_hosts[address]
+            and host not in self.departures.failing_everywhere
+            and not self.ingresses[address].clusters.isdisjoint(self._silent_clusters)
+        )
 
     def _apply_rule(self, now_s: float) -> None:
         results: dict[str, dict[str, dict[int, PortResult]]] = {}
@@ -220,7 +235,7 @@ class IngressMonitor:
         trend = results.record(host, address, request.port, reply)
         self._refresh(host, address, now_s)
         has_changed = results.stored(host.host, address) != stored
-        if has_changed:
+        if has_changed or was_failing != (host.host in self._failing_hosts[address]):
             self.changed_services.update(services)
         self._is_reached[address] = self._is_reached.get(address) or reply.responds or bool(reply.status)
         has_left = address in self.departures.addresses or ingress.clusters & self.departures.clusters

@@ -30,8 +30,8 @@ _PAUSE_PER_EVALUATION_TIME, _MAX_PAUSE_S = 4, 2.0
 
 def outcome_of(result: HttpResult) -> HostReply:
     if result.status is None:
-        grade = Grade.OTHER if result.demands_client_certificate else Grade.UNAVAILABLE
-        reply = HostReply(grade, reason=result.failure)
+        grade = Grade.REJECTED if result.demands_client_certificate else Grade.UNAVAILABLE
+        reply = HostReply(grade, reason=result.failure, hangs=result.hangs)
     else:
         reply = grade_response(result.status, has_age_header=b"age" in result.header_names)
     return reply._replace(is_certificate_expired=result.is_certificate_expired)

@@ -48,6 +48,8 @@ class IngressResults:
         """The keys of `_history` under which any host has responded."""
         self._listed: set[tuple[str, str]] = set()
         self._presumed_silent_since: dict[str, float] = {}
+        self.clusters_without_history: set[str] = set()
+        """The clusters whose agents have been silent since the witness started without stored votes."""
 
     def restore(self, entries: Iterable[StoredPort], left_addresses: set[str], now_s: float) -> None:
         """Continue from stored votes. Their responses count as recent, unless the address has left."""
@@ -131,7 +133,8 @@ class IngressResults:
         if history.best:
             self._responding_ports.add(key)
         # A first failure may not count, but the hosts that have responded on this port must not wait.
-        counts = reply.responds or history.best is not None or key in self._responding_ports
+        is_error = self._latest(host, address, port, reply).is_error
+        counts = is_error or history.best is not None or key in self._responding_ports
         return _trend(row) if counts and _trend(row) is not trend_before else None
 
     def ports(self, host: CheckedHost, address: str, now_s: float) -> dict[int, PortResult]:
@@ -142,6 +145,7 @@ class IngressResults:
                 self._best(host, address, port),
                 _trend(row),
                 now_s - row.confirmed.at_s < self._lifetime_s,
+                host.cluster in self.clusters_without_history,
             )
             for port in host.uses_tls_by_port
             if (row := self._table[address, (host.host, port)]).confirmed
@@ -150,11 +154,11 @@ class IngressResults:
     def pending(self, host: CheckedHost, address: str) -> list[PortResult]:
         """Return the unconfirmed replies, except for the silence of ports that have never responded."""
         results = (
-            PortResult(row.contrary[-1], self._history_of(host, address, port).best)
+            self._latest(host, address, port, row.contrary[-1])
             for port in host.uses_tls_by_port
             if (row := self._table[address, (host.host, port)]).contrary
         )
-        return [each for each in results if each.best is not None or each.reply.responds or each.reply.status]
+        return [each for each in results if each.best is not None or each.reply.responds or each.is_error]
 
     def addresses_of(self, host: str) -> Iterable[str]:
         return self._by_host.get(host, {}).keys()
@@ -169,16 +173,25 @@ class IngressResults:
                 fails = (
                     is_down and reply is not None and PortResult(reply, history.best).is_bad(is_silent=True)
                 )
-                votes[port] = port_vote(listing.cluster, reply, history, is_down=fails)
+                latest = self._table[address, (host, port)].contrary[-1:]
+                is_rejecting = any(each.grade is Grade.REJECTED for each in latest)
+                votes[port] = port_vote(
+                    listing.cluster, reply, history, is_down=fails, has_new_rejection=is_rejecting
+                )
         return votes
+
+    def _latest(self, host: CheckedHost, address: str, port: int, reply: HostReply) -> PortResult:
+        best = self._history_of(host, address, port).best
+        return PortResult(reply, best, lacks_history=host.cluster in self.clusters_without_history)
 
     def _best(self, host: CheckedHost, address: str, port: int) -> Grade | None:
         """The loss of etcd is no evidence against a login page or a firewall that was there before."""
         first = self._by_host[host.host][address].stored.get(port)
         since_s = self._presumed_silent_since.get(host.cluster, NEVER) - self._lifetime_s
         result = PortResult(first or NO_RESPONSE, self._history_of(host, address, port).best)
-        is_older = result.reply.grade is Grade.OTHER and result.reply.at_s < since_s and not result.is_error
-        return result.best and min(result.best, Grade.OTHER) if is_older else result.best
+        grade = result.reply.grade
+        is_older = Grade.ERROR < grade < Grade.SUCCESS and result.reply.at_s < since_s and not result.is_error
+        return result.best and min(result.best, grade) if is_older else result.best
 
     def _history_of(self, host: CheckedHost, address: str, port: int) -> History:
         """A new path does not end a failure. Its history starts when the host's reply has improved."""

@@ -7,9 +7,9 @@ keeps doing so, and its hosts then leave only in some circumstances, on which no
 
 from collections.abc import Collection
 
-from gtm.health.ingress_evidence import stored_results
+from gtm.health.ingress_evidence import newly_rejecting_clusters, stored_results
 from gtm.health.ingress_hosts import find_ingresses
-from gtm.health.ingress_rule import NO_RESPONSE, PortResult, apply_rule
+from gtm.health.ingress_rule import NO_RESPONSE, Grade, PortResult, apply_rule
 from gtm.health.target_quorum import INGRESS_KEY_SUFFIX
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.vote import AddressVote, TargetKey, TargetVotes
@@ -29,7 +29,8 @@ def ingress_votes_after_loss(
     if external.isdisjoint(lost_clusters):
         return {}
     ingresses = find_ingresses(world, external)
-    dead = {address for address, ingress in ingresses.items() if ingress.clusters.issubset(lost_clusters)}
+    predictable = set(lost_clusters) - newly_rejecting_clusters(world)
+    dead = {address for address, ingress in ingresses.items() if ingress.clusters <= predictable}
     stored: dict[str, list[TargetVotes]] = {name: [] for name in witnesses}
     for by_witness in world.target_votes.values():
         for name in stored.keys() & set(by_witness):
@@ -42,7 +43,7 @@ def ingress_votes_after_loss(
                 ports = by_address[address].items()
                 by_address[address] = {
                     port: PortResult(each.reply, each.reply.grade)
-                    if each.reply.is_rejection
+                    if each.reply.grade is Grade.REJECTED
                     else PortResult(NO_RESPONSE, each.best)
                     for port, each in ports
                 }

@@ -4,7 +4,8 @@
 from collections.abc import Collection, Iterator
 from dataclasses import replace
 
-from gtm.health.ingress_evidence import stored_ports
+from gtm.health.ingress_evidence import newly_rejecting_clusters, stored_ports
+from gtm.health.ingress_rule import Grade
 from gtm.health.quorum import WitnessRoster, counted_witnesses, electorate, tally
 from gtm.health.target_checks import undetected_loss_reason
 from gtm.health.target_quorum import INGRESS_KEY_SUFFIX, QUORUM_SITES
@@ -51,6 +52,7 @@ class Diagnoser:
     def __init__(self, fleet: FleetInputs, survivors: Survivors) -> None:
         self._fleet, self._survivors, self._world = fleet, survivors, fleet.world
         self._roster = electorate(survivors.world)
+        self._newly_rejecting = newly_rejecting_clusters(fleet.world)
 
     def of_cluster(self, cluster: ClusterName) -> Iterator[Diagnosis]:
         """Yield the reasons why the witnesses could not vote out a cluster that has an agent."""
@@ -204,8 +206,8 @@ class Diagnoser:
                 "gtm can request no host there, as with an ExternalName backend "
                 "or the annotation gtm.internal/ingress-check"
             )
-        elif any(
-            each.cluster == cluster and each.reply and each.reply.is_rejection
+        elif cluster in self._newly_rejecting or any(
+            each.cluster == cluster and each.reply and each.reply.grade is Grade.REJECTED
             for each in stored_ports({}, votes)
         ):
             cause = "it rejects gtm's requests with 403, 429 or a demand for a client certificate"

@@ -5,6 +5,7 @@ from collections.abc import Collection, Iterator
 
 from gtm.health.ingress_evidence import stored_ports
 from gtm.health.ingress_hosts import exposed_services
+from gtm.health.ingress_rule import Grade
 from gtm.model.ids import ClusterName, GatewayName, Sentence, ServiceName
 from gtm.model.world import World
 
@@ -42,8 +43,7 @@ def describe_unchecked_hosts(
 
 def _rejecting(world: World, cluster: ClusterName) -> set[str]:
     votes = (vote for by_witness in world.target_votes.values() for vote in by_witness.values())
-    replies = [(each.host, each.reply) for each in stored_ports({}, votes) if each.cluster == cluster]
-    rejecting = {host for host, reply in replies if reply and reply.is_rejection}
-    return rejecting - {
-        host for host, reply in replies if reply and reply.responds and not reply.is_rejection
-    }
+    ports = (each for each in stored_ports({}, votes) if each.cluster == cluster)
+    grades = {(each.host, each.reply.grade) for each in ports if each.reply and each.reply.responds}
+    reached = {host for host, grade in grades if grade is not Grade.REJECTED}
+    return {host for host, _ in grades} - reached

@@ -116,4 +116,4 @@ async def test_a_demand_for_client_certificates_fails_no_cluster(sites, tmp_path
     (tmp_path / "clients.pem").write_text(sites.us.ca.pem)
     for site in (sites.us, sites.ap):
         site.configure(options=f"verify required ca-file {tmp_path}/clients.pem ssl-max-ver {version}")
-        assert (await sites.until_grade(site, Grade.OTHER)).healthy
+        assert (await sites.until_grade(site, Grade.REJECTED)).healthy

@@ -53,7 +53,7 @@ async def test_a_traefik_that_gives_404_for_every_host_fails_until_it_has_its_ro
 
             async def fails_with_404():
                 """The port is closed during the restart, which may fail the host first."""
-                return (await sites.until_grade(sites.us, Grade.OTHER)).reason == f"{HOST}: HTTP 404"
+                return (await sites.until_grade(sites.us, Grade.NOT_FOUND)).reason == f"{HOST}: HTTP 404"
 
             await until_answered(fails_with_404)
             assert (await sites.until_grade(sites.ap, Grade.SUCCESS)).healthy

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Passes the truth's replies to a witness, in the form in which gtm's HTTP client reports them."""
 
+import math
 from functools import cache
 
 from gtm.monitor.checks.checker import HttpResult
@@ -37,7 +38,8 @@ def _outcome(reply, uses_tls):
 
 def _http_result(reply, uses_tls):
     if reply.delay_s >= TIMEOUT_S:
-        return HttpResult(None, failure="timeout", is_timeout=True)
+        has_connected = math.isfinite(reply.delay_s)
+        return HttpResult(None, failure="timeout", is_timeout=True, hangs=has_connected)
     if reply.demands_certificate:
         result = HttpResult(None, failure="TLS: certificate required", demands_client_certificate=True)
     elif reply.status is None:

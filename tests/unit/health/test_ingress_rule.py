@@ -24,12 +24,17 @@ def gives(status, best=Grade.SUCCESS, **headers):
 OK, CACHED, OTHER = gives(200), gives(200, has_age_header=True), gives(302, Grade.OTHER)
 ERROR, CLOSED = gives(503), PortResult(NO_RESPONSE, Grade.SUCCESS)
 UNREACHED, ALWAYS_503 = PortResult(NO_RESPONSE), gives(503, Grade.UNAVAILABLE)
+HANGS = PortResult(NO_RESPONSE._replace(hangs=True))
 HOST, ADDRESS, CLUSTER = IngressCause.HOST, IngressCause.ADDRESS, IngressCause.CLUSTER
 TCP_SERVICE = ServiceKey("shop", "tcp")
 
 
 def old(result):
     return result._replace(is_recent=False)
+
+
+def without_history(result):
+    return result._replace(lacks_history=True)
 
 
 def checked(name, cluster="eu"):
@@ -63,7 +68,14 @@ def decide(hosts_by_address, silent=(), before=None, service_of=lambda host: hos
 
 @pytest.mark.parametrize(
     ("statuses", "grade"),
-    [((200, 204, 299), 3), ((300, 302, 403, 404, 429), 2), ((500, 501, 505), 1), ((502, 503, 504), 0)],
+    [
+        ((200, 204, 299), 5),
+        ((300, 302, 401), 4),
+        ((403, 429), 3),
+        ((404,), 2),
+        ((500, 501, 505), 1),
+        ((502, 503, 504), 0),
+    ],
 )
 def test_a_response_is_graded_by_its_status(statuses, grade):
     assert {grade_response(status).grade for status in statuses} == {grade}
@@ -83,6 +95,12 @@ def test_a_response_is_graded_by_its_status(statuses, grade):
         (gives(404), OTHER, "", False),
         (gives(404), None, "", False),
         (UNREACHED, OK, "eu", False),
+        # A witness that has never seen the cluster with its agent
+        (without_history(HANGS), OK, "eu", True),
+        (without_history(HANGS), None, "eu", False),
+        (without_history(UNREACHED), OK, "eu", False),
+        (HANGS, OK, "eu", False),
+        (gives(404, Grade.NOT_FOUND), OK, "eu", False),
         # A fall from the best grade
         (ERROR, None, "", True),
         (CLOSED, OTHER, "", True),
@@ -92,6 +110,10 @@ def test_a_response_is_graded_by_its_status(statuses, grade):
         (gives(429), OK, "", False),
         (gives(302), OK, "eu", True),
         (gives(302), None, "eu", True),
+        (gives(404, Grade.OTHER), OTHER, "eu", True),
+        (gives(429, Grade.OTHER), OTHER, "eu", True),
+        (gives(404), gives(429), "eu", True),
+        (gives(429), gives(403), "eu", False),
         (OTHER, OK, "eu", False),
         (CACHED, OK, "eu", False),
         # The waiver
@@ -232,3 +254,10 @@ def test_a_cluster_that_leaves_does_not_take_an_address_that_another_cluster_sha
 def test_hosts_that_give_500_everywhere_do_not_move_a_cluster_whose_agent_falls_silent():
     hosts = {"a": gives(500), "b": gives(500), "c": OK}
     assert not decide({"eu/1": hosts, "us/1": hosts}, {"eu"}).causes
+
+
+@pytest.mark.parametrize(("silent", "stays_down"), [(["eu"], True), ([], False)])
+def test_a_fall_elsewhere_brings_a_host_back_only_with_its_agent(silent, stays_down):
+    before = Departures(hosts=frozenset({("eu", "a")}))
+    after = decide({"eu": {"a": gives(500)}, "us": {"a": gives(500)}}, silent, before)
+    assert (("eu", "a") in after.hosts) == stays_down
