@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""One short disaster, and the commands of the guide "Two sites"."""
+"""One short disaster, and the lab rehearsal of the runbook "Recover from a lost site"."""
 
 import re
 import shlex
@@ -16,7 +16,7 @@ from tests.support.command import Command
 from tests.support.waiting import until_answered
 
 pytestmark = [pytest.mark.integration, pytest.mark.faults, pytest.mark.timeout(900)]
-GUIDE = Path(__file__).parents[2] / "docs" / "guides" / "two-sites.md"
+GUIDE = Path(__file__).parents[2] / "docs/recovery/lost-site.md"
 
 
 async def test_the_suggested_commands_recover_from_a_partition(tmp_path):
@@ -33,7 +33,7 @@ async def test_the_suggested_commands_recover_from_a_second_loss(tmp_path, seed)
 
 
 async def test_the_guides_commands_fail_over_and_back(tmp_path):
-    rehearsal = GUIDE.read_text().partition("## Add a tie-breaker")[0]
+    rehearsal = GUIDE.read_text().partition("## Rehearse in the lab")[2].partition("\n## ")[0]
     lines = "".join(re.findall(r"```sh\n(.*?)```", rehearsal, re.DOTALL)).splitlines()
     assert "gtm takeover us --yes" in lines
     gtm = Command(tmp_path, XDG_STATE_HOME=str(tmp_path))

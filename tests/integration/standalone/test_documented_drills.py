@@ -37,6 +37,7 @@ async def test_the_printed_drills_move_requests_to_the_standby(tmp_path, page, d
     if page == "README.md":
         up.file.write_text(first_yaml(text))
     else:  # The guide continues from the starter file, with its health check turned on.
+        text = text.partition("## Run drills in a lab")[0]
         up.file.write_text(
             read_with_port("gtm/standalone/starter.yaml", port).replace(", check: false}", "}")
         )

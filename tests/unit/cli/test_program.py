@@ -131,15 +131,15 @@ def test_the_help_lists_init_and_up_first():
 @pytest.mark.parametrize(
     ("emergency", "commands", "runbook"),
     [
-        ("If a site is lost", ["status", "recovery run", "takeover"], "lost-site.md"),
-        ("If a change broke something", ["status", "audit", "rollback"], "bad-change.md"),
+        ("If a site is lost", ["status", "recovery run", "takeover"], "docs/recovery/lost-site.md"),
+        ("If a change broke something", ["status", "audit", "rollback"], "docs/operations/bad-change.md"),
     ],
 )
 def test_the_help_says_what_to_run_in_an_emergency(emergency, commands, runbook):
     introduction = CliRunner().invoke(app, ["--help"]).output.partition("Options:")[0]
     (advice,) = [" ".join(part.split()) for part in introduction.split("\n\n") if emergency in part]
-    assert f"docs/operations/{runbook}" in advice
-    steps = (Path(__file__).parents[3] / "docs/operations" / runbook).read_text()
+    assert runbook in advice
+    steps = (Path(__file__).parents[3] / runbook).read_text()
     for command in commands:
         assert f"`gtm {command}`" in advice
         assert tuple(command.split()) in LEAVES
