@@ -205,7 +205,7 @@ class DrillSettings(SettingsPart):
     """Limits what managers may ask this agent to do in a drill."""
 
     allow: tuple[AgentFault, ...] = ()
-    """Faults that the agent may inject in its cluster. See docs/guides/drill-scenarios.md."""
+    """Faults that the agent may inject in its cluster. See docs/recovery/drills.md."""
 
     @property
     def allows_gateway_faults(self) -> bool:

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# Gives each site's database server its own name, for replication through the gateways. See docs/guides/database.md.
+# Gives each site's database server its own name, for replication through the gateways. See docs/recovery/databases.md.
 # Apply this file with `gtm apply` before you export the Services db-eu and db-us.
 apiVersion: security.istio.io/v1
 kind: AuthorizationPolicy

@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # Keeps Git from undoing the hooks' changes to the CloudNativePG Cluster shop/db. It needs Kubernetes 1.30 or later.
-# For other Clusters, edit the three lines marked EDIT. See docs/guides/database-gitops.md.
+# For other Clusters, edit the three lines marked EDIT. See docs/recovery/cloudnative-pg.md.
 apiVersion: v1
 kind: List
 items:

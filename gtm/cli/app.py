@@ -237,7 +237,7 @@ app = typer.Typer(
     "fleet on this machine, and `gtm status` shows the state of either. "
     "`gtm fleet apply` installs gtm on Kubernetes, and `gtm fleet use` finds it from another machine. "
     "For any other fleet, set GTM_API and GTM_IDENTITY.\n\n"
-    "If a site is lost (docs/operations/lost-site.md): `gtm status` shows what is down and the next command. "
+    "If a site is lost (docs/recovery/lost-site.md): `gtm status` shows what is down and the next command. "
     "`gtm recovery run` moves an application with its database, and `gtm takeover` regains control "
     "if etcd has lost its quorum.\n\n"
     "If a change broke something (docs/operations/bad-change.md): `gtm status` and `gtm audit` show the "

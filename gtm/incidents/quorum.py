@@ -163,7 +163,7 @@ def _next_step(world: World, facts: LocalProcessHealth) -> str:
         if witness and witness.site in replacement.lost_sites:
             return (
                 f"{advice}, then run `{rejoin_command(witness.site, facts)}`. "
-                f"If {replacement.site} is lost too, see docs/operations/lost-site.md."
+                f"If {replacement.site} is lost too, see docs/recovery/lost-site.md."
             )
         return f"{advice}."
     if not members:

@@ -30,7 +30,7 @@ _CONNECTION_FLAGS = ("--endpoint=", "--identity=", "--etcd-ca=")
 _OWN_ETCD_FIX = "Check that the clusters can reach etcd's ports 2379 and 2380, and run the command again."
 _EXISTING_ETCD_FIX = (
     "Check that the first of `etcd.endpoints` is reachable, that its certificate matches `etcd.ca`, and that "
-    "it trusts the control plane's CA (see docs/operations/existing-etcd.md). Then run the command again."
+    "it trusts the control plane's CA (see docs/operations/etcd.md). Then run the command again."
 )
 
 

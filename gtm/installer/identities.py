@@ -128,4 +128,4 @@ def _check_unused(fleet: FleetFile, domain: ManagedTrustDomain, stored_secrets: 
             raise ConfigError([f"{cause}; {fix} (for install.sh, DIR is its GTM_WORK)"])
     if fleet.etcd and domain.cluster_or_control == CONTROL:
         cause = f"etcd: an existing etcd must already trust the CA of {domain.name}"
-        raise ConfigError([f"{cause}; {fix} (see docs/operations/existing-etcd.md)"])
+        raise ConfigError([f"{cause}; {fix} (see docs/operations/etcd.md)"])

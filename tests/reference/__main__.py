@@ -201,7 +201,7 @@ def about(model: type[BaseModel]) -> str:
 
 def fault_sections() -> str:
     """Return a section for each fault of a drill, with its fields and its examples from drills.md."""
-    overview = (ROOT / "docs/reference/drills.md").read_text(encoding="utf-8")
+    overview = (ROOT / "docs/recovery/drills.md").read_text(encoding="utf-8")
     examples = {name: example for example, name in re.findall(r"`(\{fault: (\w+).*?\})`", overview)}
     sections = ["\n## Faults\n\nThese are the fields of `spec.method[].provider`.\n"]
     for model in get_args(DrillFault):

@@ -190,7 +190,7 @@ imports:
   enabled: true
 
 drills:
-  # -- Faults that the agent may inject in a drill, for example `[error, cut]` (docs/guides/drill-scenarios.md).
+  # -- Faults that the agent may inject in a drill, for example `[error, cut]` (docs/recovery/drills.md).
   # **Warning:** `kill-backend` lets the agent delete any pod in the cluster. `kill-gateway` alone covers only this namespace.
   # For gateways in another namespace, bind the ClusterRole `<namespace>-<release>-agent-drills` there.
   allow: []

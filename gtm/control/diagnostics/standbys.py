@@ -33,5 +33,5 @@ def recovery_problems(world: World, observer: Observer) -> Iterator[tuple[str, s
         if entry.mode == "manual" and entry.service in movable.get(entry.active, ()):
             yield (
                 f"{entry.service} has no recovery plan, so nothing checks its standby's data",
-                "add a RecoveryPlan; see docs/guides/recovery-plans.md",
+                "add a RecoveryPlan; see docs/recovery/recovery-plans.md",
             )

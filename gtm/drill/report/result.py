@@ -95,7 +95,7 @@ class Expectation(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Report(msgspec.Struct, frozen=True, kw_only=True):
-    """The report of a finished drill; see `docs/guides/drills.md`. `schema` versions the format.
+    """The report of a finished drill; see `docs/recovery/drills.md`. `schema` versions the format.
 
     `approved_by` is empty if no approval was required. `overruled` lists the safety checks overridden with
     `--force`. `forecast` was made at the start. `requests` counts from the first phase to the end of the

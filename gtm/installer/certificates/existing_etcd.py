@@ -15,7 +15,7 @@ _LIFETIME = timedelta(hours=1)
 _FIX = (
     "That stage has not begun, because it could freeze routing. Every member must be up, and must have been "
     "restarted with the Secret gtm-ca's ca.crt in its --trusted-ca-file. Its own certificate must not come "
-    "from the old root. Then run the command again (see docs/operations/existing-etcd.md)."
+    "from the old root. Then run the command again (see docs/operations/etcd.md)."
 )
 
 

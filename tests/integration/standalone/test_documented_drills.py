@@ -28,7 +28,7 @@ def first_yaml(text: str) -> str:
     return re.findall(r"```yaml\n(.*?)```", text, re.DOTALL)[0]
 
 
-@pytest.mark.parametrize(("page", "drill_count"), [("README.md", 1), ("docs/guides/drills.md", 2)])
+@pytest.mark.parametrize(("page", "drill_count"), [("README.md", 1), ("docs/recovery/drills.md", 2)])
 async def test_the_printed_drills_move_requests_to_the_standby(tmp_path, page, drill_count):
     port = free_port()
     text = read_with_port(page, port)

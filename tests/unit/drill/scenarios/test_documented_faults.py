@@ -10,7 +10,7 @@ from tests.architecture.tree import ROOT
 
 
 def test_each_fault_has_one_example_that_parses():
-    text = (ROOT / "docs/reference/drills.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/recovery/drills.md").read_text(encoding="utf-8")
     examples = re.findall(r"^\| `(\{fault: .*?\})` \|", text, re.MULTILINE)
     scenarios = [
         read_drill_scenario(f"title: t\nmethod: [{{name: f, provider: {each}}}]") for each in examples
