@@ -380,8 +380,8 @@ These variables configure the CLI and are not settings: {ignored}.
 
 A process ignores any other variable that names none of its settings, such as `GTM_ID`, and logs one warning
 at startup. It does the same for a section with a plain value, such as `GTM_LOG=1`. An unknown key inside a
-known section, such as `GTM_DNS__WORKRES`, is an error. The variables of [hooks](hooks.md#write-a-hook), and
-those that Kubernetes sets for Services, cause no warning.
+known section, such as `GTM_DNS__WORKRES`, is an error. The variables of
+[hooks](../recovery/hooks.md#write-a-hook), and those that Kubernetes sets for Services, cause no warning.
 """
 
 
