@@ -36,6 +36,7 @@ class _Change(msgspec.Struct):
 class _Proposal(msgspec.Struct):
     changes: list[_Change]
     held: list[_Change]
+    following: tuple[str, ...] = ()
     stale: tuple[str, ...] = ()
     propagating: object = False
     services: dict[str, str] = {}
@@ -71,7 +72,8 @@ async def _unpublished_reason(
     except GtmError as error:
         return str(error)
     proposal = msgspec.convert(response, _Proposal)
-    names = [change.name for change in (*proposal.changes, *proposal.held) if change.before]
+    frozen = [change for change in proposal.held if change.name not in proposal.following]
+    names = [change.name for change in (*proposal.changes, *frozen) if change.before]
     names += proposal.stale
     if services:
         unrelated = {name for name, service in proposal.services.items() if service not in services}

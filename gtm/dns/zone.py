@@ -126,10 +126,28 @@ def zone_from_document(resource: DnsZone) -> Zone:
 
 def static_record_types(resource: DnsZone) -> dict[str, set[str]]:
     """Return the types of a zone's records by name, including those of its zone file."""
+    return _types_by_name(_valid_records(resource))
+
+
+def records_for_clients(resource: DnsZone) -> dict[str, set[str]]:
+    """Return `static_record_types` without the zone's SOA, its NS records and their addresses."""
+    records = dict(_valid_records(resource))
+    origin = name_from_text(resource.spec.origin + ".").lower()
+    apex = dict(records.pop(origin, {}))
+    apex.pop(RRType.SOA, None)
+    for server in apex.pop(RRType.NS).rdatas if RRType.NS in apex else ():
+        records.pop(server.lower(), None)
+    return _types_by_name(records | ({origin: apex} if apex else {}))
+
+
+def _valid_records(resource: DnsZone) -> Mapping[bytes, Mapping[RecordTypeCode, RecordSet]]:
     try:
-        records = zone_from_document(resource).records
+        return zone_from_document(resource).records
     except ZoneError:
         return {}
+
+
+def _types_by_name(records: Mapping[bytes, Mapping[RecordTypeCode, RecordSet]]) -> dict[str, set[str]]:
     names = {int(rtype): rtype.name for rtype in RRType}
     return {
         name_to_text(owner).removesuffix("."): {names[rtype] for rtype in types if rtype in names}

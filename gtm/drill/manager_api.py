@@ -33,6 +33,7 @@ _HARMLESS_KINDS = {
     "change-undone",
     "deletion-blocked",
     "deletion-held",
+    "host-unserved",
     "location-missing",
     "recovering",
     "recovery-not-ready",

@@ -50,6 +50,7 @@ from gtm.incidents.takeover_conflict import takeover_conflict_incidents
 from gtm.incidents.targets import target_incidents
 from gtm.incidents.undone_changes import undo_incidents
 from gtm.incidents.unmatched_services import unmatched_service_incidents
+from gtm.incidents.unserved_hosts import unserved_host_incidents
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Activity, Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan
@@ -129,6 +130,7 @@ def compute_incidents(
         *stored(recovery_incidents(world, Observer(process_facts.process_name, process_facts.unix_time_s))),
         *stored(lockout_incidents(world, observe_by_default=process_facts.observes_by_default)),
         *stored(held_deletion_incidents(world)),
+        *unserved_host_incidents(world, observe_by_default=process_facts.observes_by_default),
         *unknown_cluster_incidents(world, plan),
         *location_incidents(world, plan),
         *resource_incidents(findings_in_effect(world, process_facts.resource_findings), blocked),

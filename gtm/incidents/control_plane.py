@@ -99,6 +99,9 @@ def process_incidents(world: World, process_facts: LocalProcessHealth) -> Iterat
         if error.kind is AlertKind.NAME_SERVERS_DIFFER:
             yield name_server_incident(error, world, has_peers=len(process_facts.nodes) > 1)
             continue
+        if error.kind is AlertKind.FILE_HELD:
+            yield _held_file_incident(error)
+            continue
         fix = (
             f"Correct {error.subject}. gtm loads it when you save it."
             if error.kind is AlertKind.FILE_REJECTED
@@ -112,6 +115,18 @@ def process_incidents(world: World, process_facts: LocalProcessHealth) -> Iterat
         yield replace(incident, subject=error.subject if error.kind is AlertKind.SECONDARY else "")
     for alert in process_facts.forecast_alerts:
         yield incident_from_text("capacity-forecast", "demand", alert, f"See {RUNBOOK}.")
+
+
+def _held_file_incident(alert: ProcessAlert) -> Incident:
+    return Incident(
+        id="deletion-pending/file",
+        kind="deletion-pending",
+        severity=IncidentSeverity.WARNING,
+        summary=str(alert),
+        effect="No change in this version of the file is in effect.",
+        reaction="The previous version stays in effect, and its names still fail over.",
+        next_step=f"Correct {alert.subject}, or accept it with `gtm confirm --reason intended`.",
+    )
 
 
 def _geoip_fix(alert: ProcessAlert, process_name: str) -> str:

@@ -14,6 +14,7 @@ _UNRELATED_KINDS = frozenset(
         "deletion-held",
         "etcd-member-orphaned",
         "checks-late",
+        "host-unserved",
         "location-missing",
         "min-validity-failing",
         "port-closed",

@@ -8,6 +8,8 @@ from typing import Self
 class AlertKind(StrEnum):
     FILE_REJECTED = "file-rejected"
     """The subject is the path of an invalid resource file."""
+    FILE_HELD = "file-held"
+    """The subject is the path of a resource file that removes too many DNS names."""
     GEOIP_FILE = "geoip-file"
     """The GeoIP file is unusable, as opposed to its reader."""
     KUBERNETES = "kubernetes"

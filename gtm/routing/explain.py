@@ -11,6 +11,7 @@ from gtm.health.fleet import view_fleet
 from gtm.health.link_checks import failed_links
 from gtm.health.rotation_status import SIDES, AccessPath
 from gtm.model.document import GlobalService, Sidecar
+from gtm.model.hosts.status import HostStatuses
 from gtm.model.ids import DocumentKey, ServiceKey, SourceName
 from gtm.model.override import Override
 from gtm.model.plan import (
@@ -136,13 +137,7 @@ def explain_service(
         {override.cluster for override in inputs.overrides_by_id.values()} - set(inputs.cluster_names)
     ):
         lines += _override_lines(inputs, address, plan.plan_time)
-    if service_plan.hosts:
-        hosts_note = "" if inputs.spec.hosts else ", taken from the clusters' own ingress controllers"
-        lines.append(
-            ExplanationLine(
-                step="hosts", subject=key, text=f"served as {_join_names(service_plan.hosts)}{hosts_note}"
-            )
-        )
+    lines += _host_lines(world, inputs, service_plan)
     if not inputs.report_by_cluster and not inputs.spec.targets:
         lines.append(ExplanationLine(step="report", subject=key, text="no cluster exports this service"))
     lines += [
@@ -244,6 +239,18 @@ def _load_lines(service: ServiceInputs, plan: RoutingPlan, world: World) -> list
             step="load", subject=str(service.key), text=(f"{loads.demand:g} requests/s in total{excess_note}")
         ),
     ]
+
+
+def _host_lines(world: World, inputs: ServiceInputs, service_plan: ServicePlan) -> list[ExplanationLine]:
+    statuses = HostStatuses(world).of(inputs.key) if service_plan.hosts else ()
+    unserved = {status.host: status.message for status in statuses if not status.is_served}
+    texts = [
+        f"DNS does not serve {host}: it {unserved[host]}" for host in service_plan.hosts if host in unserved
+    ]
+    if served := [host for host in service_plan.hosts if host not in unserved]:
+        note = "" if inputs.spec.hosts else ", taken from the clusters' own ingress controllers"
+        texts.insert(0, f"served as {_join_names(served)}{note}")
+    return [ExplanationLine(step="hosts", subject=str(inputs.key), text=text) for text in texts]
 
 
 def _evidence_lines(

@@ -19,6 +19,7 @@ from gtm.api.auth.middleware import OwnerAuthenticator
 from gtm.control.manager_protocol import ResourceFile
 from gtm.control.peer_protocol import Peers
 from gtm.control.views.alerts import FleetMetrics
+from gtm.control.writes.transactions import Actor
 from gtm.dns.ipc.state_dir import COOKIE_FILE
 from gtm.dns.publish.lease import PublisherIdentity
 from gtm.dns.supervisor.pool import WorkerPool
@@ -144,6 +145,9 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
     def resource_file(self) -> ResourceFile:
         """Return the file that this process serves, for the API."""
         return ResourceFile(str(self._file), str(self._settings.state_dir), self._sync.owned)
+
+    async def confirm_file(self, actor: Actor) -> int:
+        return await self._sync.confirm(actor)
 
     def peers(self) -> Peers | None:
         return self._forwarder

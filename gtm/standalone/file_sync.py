@@ -2,7 +2,8 @@
 """Keeps the store in sync with the resource file of `gtm up`.
 
 Each version of the file is applied as one audited change, or not at all. The store records which resources
-came from the file, so that only those are removed when they leave it.
+came from the file, so that only those are removed when they leave it. A version that removes too many DNS
+names is held until `gtm confirm`. Nothing of it is stored, so a restart holds it again.
 """
 
 import asyncio
@@ -17,11 +18,13 @@ import structlog
 from gtm.control.preview.runner import breakage_warnings
 from gtm.control.writes import transactions
 from gtm.control.writes.file_ownership import keys_left_out
+from gtm.control.writes.name_removals import find_name_removal
 from gtm.control.writes.plan_change import prepare
 from gtm.dns.zones.size_limits import check_zone_sizes
 from gtm.incidents.wording import FILE_REJECTED
 from gtm.model.document import Document, Witness
 from gtm.model.errors import ConfigError, StaleWrite, StoreUnavailable
+from gtm.model.hosts.removals import NameRemoval
 from gtm.model.ids import DocumentKey
 from gtm.model.persistent_map import Map
 from gtm.model.process_alert import AlertKind, ProcessAlert
@@ -58,6 +61,8 @@ class ResourceFileSyncPlan:
     documents_to_write: Sequence[Document]
     keys_to_delete: Sequence[DocumentKey]
     warnings: Sequence[str]
+    removal: NameRemoval | None
+    """The removed DNS names, if they need a confirmation."""
 
 
 def own_witness(name: str) -> Witness:
@@ -99,6 +104,7 @@ def plan_resource_sync(
         documents_to_write=written,
         keys_to_delete=deleted,
         warnings=warnings,
+        removal=find_name_removal(world, written, deleted),
     )
 
 
@@ -116,6 +122,8 @@ class FileSync:
         )
         self._applied = _AppliedFile()
         self._applied_text = ""
+        self._held_text: str | None = None
+        self._writing = asyncio.Lock()
         self._validated = ValidatedResources()
         self._previews: set[asyncio.Task[None]] = set()
         self.watcher = FileWatcher(resource_file)
@@ -161,7 +169,6 @@ class FileSync:
             try:
                 if not await self._load():
                     continue
-                self.load_error, self.errors = "", ()
             except ConfigError as error:
                 self._reject(error.faults)
             except (StaleWrite, StoreUnavailable) as error:  # a full disk has its own alert
@@ -174,16 +181,53 @@ class FileSync:
             self.loaded.set()
             await self.watcher.changed()
 
-    async def _load(self) -> bool:
-        """Apply the file. Return False if it changed meanwhile, and must be read again."""
+    async def confirm(self, actor: transactions.Actor) -> int:
+        """Apply the held version, and return how many names it removes. Return 0 if none is held.
+
+        Raises StaleWrite if the file has changed since, because the operator has not seen that version.
+        """
+        async with self._writing:
+            if self._held_text is None:
+                return 0
+            text, world, change = await self._plan()
+            if text != self._held_text:
+                raise StaleWrite(f"{self._path} has just changed; see `gtm status` before you confirm it")
+            await self._write(text, world, change, actor)
+        return len(change.removal.names) if change.removal else len(change.documents_to_write)
+
+    async def _plan(self) -> tuple[str, World, ResourceFileSyncPlan]:
         text = await asyncio.to_thread(read_resource_file, self._path)
         world = await self._current_world()
         await self._read_record()
         change = await asyncio.to_thread(
             plan_resource_sync, world, self._applied.resources, text, self._validated
         )
-        if not await self.watcher.confirm(may_be_partial=self._may_be_partial(change, text)):
-            return False
+        return text, world, change
+
+    async def _load(self) -> bool:
+        """Apply or hold the file. Return False if it changed meanwhile, and must be read again."""
+        async with self._writing:
+            text, world, change = await self._plan()
+            if not await self.watcher.confirm(may_be_partial=self._may_be_partial(change, text)):
+                return False
+            if change.removal:
+                self._hold(text, change.removal)
+            else:
+                await self._write(text, world, change, self._actor)
+        return True
+
+    def _hold(self, file_text: str, removal: NameRemoval) -> None:
+        self.errors, self._held_text = (), file_text
+        self.load_error = ProcessAlert(
+            f"{self._path} is held: {removal}", AlertKind.FILE_HELD, str(self._path)
+        )
+        _log.warning(
+            "file_held", file=str(self._path), reason=str(removal), remedy="correct it, or gtm confirm"
+        )
+
+    async def _write(
+        self, text: str, world: World, change: ResourceFileSyncPlan, actor: transactions.Actor
+    ) -> None:
         applied = _AppliedFile(str(self._path), change.resource_keys_in_file)
         record = Put(OWNED_KEY, msgspec.json.encode(applied))
         if change.documents_to_write or change.keys_to_delete:
@@ -192,7 +236,7 @@ class FileSync:
                 world,
                 change.documents_to_write,
                 change.keys_to_delete,
-                self._actor,
+                actor,
                 "apply",
                 extra_compares_and_puts=((), (record,)),
                 confirm_deletion=bool(change.keys_to_delete),
@@ -200,7 +244,8 @@ class FileSync:
         elif applied != self._applied:
             await self._store.commit((), (record,))
         await self._read_record()
-        self._applied_text = text
+        self._applied_text, self._held_text = text, None
+        self.load_error, self.errors = "", ()
         await self._confirm_deletions()
         _log.info(
             "file_loaded",
@@ -214,7 +259,6 @@ class FileSync:
             task = asyncio.create_task(self._log_breakage(world, change))
             self._previews.add(task)
             task.add_done_callback(self._previews.discard)
-        return True
 
     async def _log_breakage(self, world_before: World, change: ResourceFileSyncPlan) -> None:
         """Log what a reload broke. The reload is already in effect, and the next one does not wait."""
@@ -243,7 +287,7 @@ class FileSync:
         return world
 
     async def _confirm_deletions(self) -> None:
-        """The file says what should exist, so a mass deletion needs no `gtm confirm`."""
+        """The file has passed the check for names, or was confirmed, so its deletions take effect."""
         world = await self._current_world()
         if world.held:
             with suppress(StoreUnavailable):  # it is in effect anyway
@@ -251,7 +295,7 @@ class FileSync:
             await self._current_world()
 
     def _reject(self, errors: Sequence[str]) -> None:
-        self.errors = errors
+        self.errors, self._held_text = errors, None
         shown = [error.removeprefix("error: ") for error in errors[:_SHOWN_ERRORS]]
         if len(errors) > len(shown):
             shown.append(f"and {len(errors) - len(shown)} more errors")

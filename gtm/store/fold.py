@@ -9,9 +9,9 @@
 
 Pending deletions (`World.held` maps each key to the revision at which it was found missing):
 
-- Bulk deletion: if one revision or relist would remove more than 30% and more than 3 of all resources, of the
-  Clusters, or of the hosts of all GlobalServices, then all of its resource deletions become pending. Reports,
-  votes, overrides and ledger records are deleted as usual.
+- Bulk deletion: if one revision or relist would remove more than 30% and more than 3 of all resources or of
+  the Clusters, or fails the check for DNS names (gtm.model.hosts.removals), then all of its resource
+  deletions become pending. Reports, votes, overrides and ledger records are deleted as usual.
 - Lost history: if a listing has a newer `epoch` than the state (a wiped or restored store), every missing
   record becomes pending. Heartbeats and signals are the exception, because their absence moves no
   traffic. The hold has the epoch record's revision, so all processes agree on it.
@@ -24,12 +24,13 @@ Pending deletions (`World.held` maps each key to the revision at which it was fo
 A key that is pending deletion has no entry in `revisions`, so a compare-and-swap expects it to be absent.
 """
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 
 from msgspec.structs import replace
 
 from gtm.model.calendar import Calendar
-from gtm.model.document import Cluster, GlobalService
+from gtm.model.document import Cluster
+from gtm.model.hosts.removals import held_removal, is_mass_removal
 from gtm.model.ids import DocumentKey
 from gtm.model.single_active import ActiveRecord
 from gtm.model.world import World
@@ -38,9 +39,6 @@ from gtm.store.codec import Epoch, StoreKeyKind, StoreRecord
 from gtm.store.protocol import Entry, Listing, StoreKeyChange
 from gtm.store.rebase import rebase
 from gtm.store.world_builder import WorldBuilder
-
-BULK_FRACTION = 0.3
-BULK_COUNT = 3
 
 
 def fold_batch(
@@ -203,61 +201,27 @@ def _is_outdated(world: World, listing: Listing) -> bool:
     return listing.revision < world.position.revision
 
 
-def _exceeds_bulk_threshold(removed_count: int, total_count: int) -> bool:
-    return removed_count > BULK_COUNT and removed_count > BULK_FRACTION * total_count
-
-
 def _mass_deletion_keys(builder: WorldBuilder, deleted_store_keys: Iterable[str]) -> frozenset[str]:
     """Return the deleted resource keys to hold: all of them for a bulk deletion, otherwise none."""
-    deleted_documents: dict[str, DocumentKey] = {}
+    deleted: dict[str, DocumentKey] = {}
     for key in deleted_store_keys:
         parsed_key = codec.parse_store_key(key)
         if parsed_key and parsed_key.kind is StoreKeyKind.DOCUMENT and builder.has(parsed_key):
-            deleted_documents[key] = DocumentKey(*parsed_key.variable_segments)
-    if not deleted_documents:
-        return frozenset()
-    deleted_keys = set(deleted_documents.values())
-    live = (
-        _live_documents(builder)
-        if len(deleted_documents) > BULK_COUNT or len(_hosts(builder, deleted_keys)) > BULK_COUNT
-        else []
-    )
-    too_many = (
-        _exceeds_bulk_threshold(len(deleted_keys), len(live))
-        or _exceeds_bulk_threshold(_count_clusters(deleted_keys), _count_clusters(live))
-        or _removes_too_many_hosts(builder, live, deleted_keys)
-    )
-    return frozenset(deleted_documents) if too_many else frozenset()
+            deleted[key] = DocumentKey(*parsed_key.variable_segments)
+    is_held = bool(deleted) and holds_deletion(builder.finish(0), deleted.values())
+    return frozenset(deleted) if is_held else frozenset()
 
 
-def _live_documents(builder: WorldBuilder) -> list[DocumentKey]:
-    parsed_keys = [codec.parse_store_key(str(key)) for key in builder.finished_map("held")]
-    pending_deletions = {
-        parsed_key.variable_segments
-        for parsed_key in parsed_keys
-        if parsed_key and parsed_key.kind is StoreKeyKind.DOCUMENT
-    }
-    return [
-        key
-        for key in builder.finished_map("documents")
-        if isinstance(key, DocumentKey) and key not in pending_deletions
-    ]
+def holds_deletion(world: World, deleted_keys: Collection[DocumentKey]) -> bool:
+    """Return whether a deletion becomes pending. `world` has the writes of the same revision."""
+    if is_mass_removal(len(deleted_keys), 0):
+        live = [key for key in world.documents if keys.document(key) not in world.held]
+        if is_mass_removal(len(deleted_keys), len(live)) or is_mass_removal(
+            _count_clusters(deleted_keys), _count_clusters(live)
+        ):
+            return True
+    return held_removal(world, dict.fromkeys(deleted_keys)) is not None
 
 
 def _count_clusters(document_keys: Iterable[DocumentKey]) -> int:
     return sum(1 for key in document_keys if key.kind == Cluster.__name__)
-
-
-def _hosts(builder: WorldBuilder, document_keys: Iterable[DocumentKey]) -> set[str]:
-    documents = (builder.view("documents").get(key) for key in document_keys)
-    return {
-        host for document in documents if isinstance(document, GlobalService) for host in document.spec.hosts
-    }
-
-
-def _removes_too_many_hosts(
-    builder: WorldBuilder, live_keys: list[DocumentKey], deleted_keys: set[DocumentKey]
-) -> bool:
-    remaining = _hosts(builder, (key for key in live_keys if key not in deleted_keys))
-    removed = _hosts(builder, deleted_keys) - remaining
-    return _exceeds_bulk_threshold(len(removed), len(removed) + len(remaining))

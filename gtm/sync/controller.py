@@ -29,6 +29,7 @@ from gtm.runtime.waiting import wait_for_event
 from gtm.sync.copies import SyncContext
 from gtm.sync.deletions import Deleter
 from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused
+from gtm.sync.name_edits import write_name_edits
 from gtm.sync.object_cache import KindAvailability, ObjectCache, SyncedKind
 from gtm.sync.orphans import with_held_orphans
 from gtm.sync.prunes import Prune, unfinished_prunes
@@ -232,7 +233,8 @@ class SyncController:
         self._log_rejected({key: result for key, result in results.items() if result != IN_EFFECT})
         results = self._with_notes(results)
         self._log_kept(diff.kept)
-        if has_deleted := await self._deleter.delete(writer, diff):
+        rejected = [diff.to_write[key] for key in write_results if key not in written]
+        if has_deleted := await self._deleter.delete(writer, diff, rejected):
             self._changed.set()  # Other objects may refer to these resources, or conflict with them.
         if is_stale:
             raise StoreUnavailable("the manager cannot reach etcd")
@@ -372,9 +374,11 @@ class SyncController:
 
         An undo reverses a whole batch, so the resources that ask for one have batches of their own.
         """
-        results: dict[DocumentKey, ObjectSyncResult] = {}
+        results = await write_name_edits(writer, diff)
         for is_watched in (False, True):
-            keys = [key for key in diff.to_write if (key in diff.to_watch) == is_watched]
+            keys = [
+                key for key in diff.to_write if (key in diff.to_watch) == is_watched and key not in results
+            ]
             for start in range(0, len(keys), WRITE_BATCH_SIZE):
                 batch = keys[start : start + WRITE_BATCH_SIZE]
                 try:

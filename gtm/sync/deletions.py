@@ -3,14 +3,18 @@
 
 The record is in each resource's annotation of copies. It therefore outlasts a restart, every cluster sees it,
 and the managers raise an incident from it. A recorded deletion is never sent together with a later one.
+
+A resource that was rejected because it takes over a deleted one's host or origin is written in the same
+transaction as the deletion. Resolvers would cache an NXDOMAIN between the two.
 """
 
-import hashlib
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 
 import structlog
 from msgspec.structs import replace
 
+from gtm.control.writes.name_removals import short_digest
 from gtm.control.writes.sync_copies import annotations_of, copies_of, digest_of
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.model.ids import DocumentKey
@@ -25,12 +29,11 @@ _MAX_REASON = 400
 
 def deletion_digest(resources: Mapping[DocumentKey, JsonObject]) -> str:
     """Identify one deletion. The copies have the objects' UIDs, so an old digest confirms no later one."""
-    lines = sorted(
+    lines = [
         f"{key} {digest_of(resource)} {annotations_of(resource).get(COPIES, '')}"
         for key, resource in resources.items()
-    )
-    digest = hashlib.sha256("\n".join(lines).encode()).hexdigest()
-    return f"d{digest[:11]}"  # With a letter first, YAML never reads it as a number.
+    ]
+    return short_digest(lines)
 
 
 class Deleter:
@@ -40,15 +43,21 @@ class Deleter:
         self._known_small: frozenset[DocumentKey] = frozenset()
         """The blocked resources of which the managers have said that they are no mass deletion."""
 
-    async def delete(self, writer: ResourceWriter, diff: SyncDiff) -> bool:
+    async def delete(self, writer: ResourceWriter, diff: SyncDiff, rejected: Sequence[JsonObject]) -> bool:
         """Return whether any resource was deleted. Raises StaleWrite."""
         self._known_small &= {*diff.to_delete, *diff.blocked}
         batches = [("", diff.to_delete), ("", diff.blocked), *diff.confirmed.items()]
-        return any([await self._delete(writer, keys, digest) for digest, keys in batches if keys])
+        return any([await self._delete(writer, keys, digest, rejected) for digest, keys in batches if keys])
 
-    async def _delete(self, writer: ResourceWriter, keys: Sequence[DocumentKey], confirmed: str) -> bool:
+    async def _delete(
+        self,
+        writer: ResourceWriter,
+        keys: Sequence[DocumentKey],
+        confirmed: str,
+        rejected: Sequence[JsonObject],
+    ) -> bool:
         try:
-            await writer.delete(keys, confirmed_digest=confirmed)
+            await _delete_with_replacements(writer, keys, confirmed, rejected)
         except (ConfigError, GuardRefused) as error:
             lines, by_name = str(error).splitlines(), error.by_resource or {}
         else:
@@ -61,7 +70,7 @@ class Deleter:
         named = {key: by_name[str(key)] for key in keys if str(key) in by_name}
         await _record(writer, named or dict.fromkeys(keys, lines[0]), confirmed)
         others = [key for key in keys if key not in named] if named else []
-        return bool(others) and await self._delete(writer, others, confirmed)
+        return bool(others) and await self._delete(writer, others, confirmed, rejected)
 
     async def _is_mass_deletion(self, writer: ResourceWriter, keys: Sequence[DocumentKey]) -> bool:
         """Ask only once, because the dry run includes a preview that can take seconds."""
@@ -71,6 +80,24 @@ class Deleter:
         if is_mass_deletion is False:
             self._known_small |= set(keys)
         return bool(is_mass_deletion)
+
+
+async def _delete_with_replacements(
+    writer: ResourceWriter, keys: Sequence[DocumentKey], confirmed: str, rejected: Sequence[JsonObject]
+) -> None:
+    freed = {name for key in keys for name in _claimed_names(writer.stored[key])}
+    if replacements := [resource for resource in rejected if not freed.isdisjoint(_claimed_names(resource))]:
+        with suppress(ConfigError, GuardRefused):  # A replacement can be rejected for another reason.
+            await writer.delete(keys, confirmed_digest=confirmed, replacements=replacements)
+            return
+    await writer.delete(keys, confirmed_digest=confirmed)
+
+
+def _claimed_names(resource: JsonObject) -> list[tuple[str, str]]:
+    kind, spec = resource["kind"], resource.get("spec") or {}
+    if kind == "DnsZone":
+        return [(kind, spec["origin"])]
+    return [(kind, host) for host in spec.get("hosts") or ()] if kind == "GlobalService" else []
 
 
 async def _record(writer: ResourceWriter, reasons: Mapping[DocumentKey, str], digest: str) -> None:

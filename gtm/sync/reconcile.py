@@ -72,6 +72,8 @@ class SyncDiff:
     """The earlier deletions that failed a safety check, and are tried again."""
     confirmed: Mapping[str, tuple[DocumentKey, ...]] = field(default_factory=dict)
     """The held deletions that an annotation confirms, by digest."""
+    confirmed_digests: frozenset[str] = field(default=frozenset(), compare=False)
+    """The digests in all such annotations."""
     conflicting: Mapping[DocumentKey, JsonObject] = field(default_factory=dict)
     """The copies that yield to another cluster's, in the form in which they would be stored."""
     orphans: Mapping[DocumentKey, JsonObject] = field(default_factory=dict)
@@ -116,6 +118,7 @@ def compute_sync_diff(
         elif key not in oldest and key.kind in listed_kinds:
             comparison.add_missing_object(key, resource)
     missing = {key: resource for key, resource in stored_by_key.items() if key not in oldest}
+    digests = _confirmed_digests(kubernetes_manifests)
     return SyncDiff(
         to_write=comparison.to_write,
         to_delete=tuple(comparison.to_delete),
@@ -124,7 +127,8 @@ def compute_sync_diff(
         blocked=tuple(comparison.blocked),
         conflicting=comparison.conflicting,
         orphans=comparison.orphans,
-        confirmed=_confirmed_deletions(kubernetes_manifests, missing),
+        confirmed=_confirmed_deletions(digests, missing),
+        confirmed_digests=digests,
         to_watch=frozenset(
             key
             for key, resource in comparison.to_write.items()
@@ -173,12 +177,15 @@ def _removed(cluster: str) -> ObjectSyncResult:
     return ObjectSyncResult(accepted=False, reason_code=_CLUSTER_REMOVED, message=message)
 
 
+def _confirmed_digests(kubernetes_manifests: Iterable[JsonObject]) -> frozenset[str]:
+    values = (annotations_of(manifest).get(CONFIRM_DELETION, "") for manifest in kubernetes_manifests)
+    return frozenset(digest for value in values for digest in value.lower().replace(",", " ").split())
+
+
 def _confirmed_deletions(
-    kubernetes_manifests: Iterable[JsonObject], resources_without_object: Mapping[DocumentKey, JsonObject]
+    digests: Collection[str], resources_without_object: Mapping[DocumentKey, JsonObject]
 ) -> dict[str, tuple[DocumentKey, ...]]:
     """Any cluster can confirm, because the one that had the last copy is a matter of chance."""
-    values = (annotations_of(manifest).get(CONFIRM_DELETION, "") for manifest in kubernetes_manifests)
-    digests = {digest for value in values for digest in value.lower().replace(",", " ").split()}
     confirmed: dict[str, list[DocumentKey]] = {}
     for key, resource in resources_without_object.items():
         if (copy := deleted_copy(annotations_of(resource))) and copy.held in digests:

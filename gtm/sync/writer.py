@@ -9,6 +9,7 @@ import structlog
 
 from gtm.api.client import ApiClient, ConditionalBody
 from gtm.api.http.conditional import etag_of
+from gtm.control.writes.name_removals import HeldEdit
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite
 from gtm.model.ids import DocumentKey
 from gtm.runtime.retry import Backoff
@@ -31,20 +32,44 @@ class ResourceWriter:
         self.warnings: dict[DocumentKey, Sequence[str]] = {}
         """What the managers expect the change of each resource to break."""
 
-    async def apply(self, resources: Sequence[JsonObject], *, undo_if_broken: bool = False) -> list[str]:
+    async def apply(
+        self, resources: Sequence[JsonObject], *, undo_if_broken: bool = False, confirmed_digest: str = ""
+    ) -> list[str]:
         """Return the names of the resources that changed."""
-        body: JsonObject = {"text": "\n---\n".join(map(json.dumps, resources))}
+        body: JsonObject = {"text": _manifests(resources)}
         if undo_if_broken:
             body["undo_if_broken"] = True
+        if confirmed_digest:
+            body["confirm"] = confirmed_digest
         response = await self._send(self._managers.post, body, list(map(key_of, resources)))
         self._record_warnings(list(map(key_of, resources)), response)
         return list(response["written"])
 
-    async def delete(self, keys: Sequence[DocumentKey], *, confirmed_digest: str = "") -> None:
+    async def delete(
+        self,
+        keys: Sequence[DocumentKey],
+        *,
+        confirmed_digest: str = "",
+        replacements: Sequence[JsonObject] = (),
+    ) -> None:
         body = _deletion(keys)
         if confirmed_digest:
             body["confirm"] = confirmed_digest
-        self._record_warnings(keys, await self._send(self._managers.delete, body, keys))
+        if replacements:
+            body["replacements"] = _manifests(replacements)
+        changed = [*keys, *map(key_of, replacements)]
+        self._record_warnings(keys, await self._send(self._managers.delete, body, changed))
+
+    async def held_edit(self, resources: Sequence[JsonObject]) -> HeldEdit | None:
+        """Return the removal of DNS names for which writing all these resources needs a confirmation."""
+        try:
+            response = await self._managers.post(
+                "documents", {"text": _manifests(resources), "dry_run": True}
+            )
+        except ConfigError:  # The writes report the invalid resource.
+            return None
+        held: HeldEdit | None = msgspec.convert(response.get("held_edit"), HeldEdit | None)
+        return held
 
     async def is_mass_deletion(self, keys: Sequence[DocumentKey]) -> bool | None:
         """Return None if the managers reject the dry run."""
@@ -79,6 +104,10 @@ class ResourceWriter:
                 await backoff.wait()
                 self._listing = await self._managers.get("documents")
         raise StaleWrite("another client changed the resources first")
+
+
+def _manifests(resources: Sequence[JsonObject]) -> str:
+    return "\n---\n".join(map(json.dumps, resources))
 
 
 def _deletion(keys: Sequence[DocumentKey]) -> JsonObject:

@@ -168,6 +168,9 @@ async def check_no_nack(fleet: Fleet, gateway: str) -> None:
 
 async def use_both_clis_with_both_managers(fleet: Fleet) -> None:
     """Each CLI writes through one manager, and reads and undoes the change through the other."""
+    first = zone_manifest("192.0.2.8", "mixed")  # so that no rollback removes the zone's last name
+    await fleet.gtm(fleet.old, "apply", "-f", "-", "--reason", "add", stdin=first, manager=fleet.managers[1])
+    await wait_for_revision(fleet, fleet.managers[1], fleet.managers[0])
     for cli in (fleet.old, CURRENT):
         for writer, reader in (fleet.managers, fleet.managers[::-1]):
             reason = ("--reason", f"{cli.name} CLI through {writer}")

@@ -30,7 +30,8 @@ from gtm.control.peer_protocol import peers_of
 from gtm.control.plan_time import start_of_duration
 from gtm.control.writes import transactions
 from gtm.control.writes.bulk import wait_until_visible
-from gtm.control.writes.file_ownership import check_file_owned, keys_left_out
+from gtm.control.writes.file_ownership import HoldsFile, check_file_owned, keys_left_out
+from gtm.control.writes.name_removals import HeldEdit, edit_digest, find_name_removal
 from gtm.control.writes.override_switch import wait_for_latest_overrides
 from gtm.control.writes.plan_change import deletion_warnings, prepare_reload, prepare_text
 from gtm.control.writes.transactions import Actor, check_not_emptying, new_override_id, override_lock_errors
@@ -99,6 +100,8 @@ class Apply(ResourceChangeRequest):
     whole_file: bool = False
     """Treat the manifests as the next version of the file of `gtm up`, so that the resources that they omit
     are deleted. Only with `dry_run`."""
+    confirm: str = ""
+    """The digest in `held_edit` of a dry run. It lifts only the limit on removed DNS names."""
 
 
 class Deletion(ResourceChangeRequest):
@@ -108,6 +111,8 @@ class Deletion(ResourceChangeRequest):
     """The kind, namespace and name of each resource. The namespace is empty for cluster-scoped kinds."""
     confirm: str = ""
     """The digest under which `gtm sync` holds these resources. It lifts only the limit on mass deletions."""
+    replacements: str = ""
+    """Manifests to apply in the same transaction, so that the hosts that they take over stay in DNS."""
 
 
 class NewOverride(DryRunRequest):
@@ -173,7 +178,7 @@ class ChangeHandlers:
         await require_if_match(request, partial(documents_response, request, world))
         if body.whole_file:
             return await self._diff_whole_file(body, preview)
-        prepared = await asyncio.to_thread(prepare_text, world, body.text)
+        prepared = await asyncio.to_thread(prepare_text, world, body.text, (), body.confirm)
         file_errors = check_file_owned(self._manager, prepared.documents, (), dry_run=body.dry_run)
         intent = body.intent()
         await intent.check(self._manager, world, prepared.documents, ())
@@ -186,15 +191,16 @@ class ChangeHandlers:
         if actor is not None:
             require_role(request, *role_for_documents(document.key for document in prepared.documents))
             transactions.raise_unless_forced(prepared.failed_checks, actor)
-            result["written"] = await self._write(
-                world, prepared.documents, intent.added_to(actor), on_progress
-            )
+            actor = dataclasses.replace(intent.added_to(actor), confirmed_digest=body.confirm)
+            result["written"] = await self._write(world, prepared.documents, actor, on_progress)
         elif file := resource_file_of(self._manager):
             result["only_in_file"] = len(keys_left_out(world, file.owned_resources, prepared.documents))
         elif self._manager.connected and (
             undone := await undone_resources(self._manager.store, world, prepared.documents)
         ):
             result["undone"] = undone
+        if actor is None and prepared.failed_checks:
+            result |= await asyncio.to_thread(_held_edit, world, prepared.documents)
         result |= intent.response_fields(is_written=bool(result["written"]))
         return json_response(result | await preview.fields(prepared.documents, (), prepared.findings))
 
@@ -240,9 +246,10 @@ class ChangeHandlers:
         preview = PreviewResponse(self._manager)
         world = preview.world
         await require_if_match(request, partial(documents_response, request, world))
-        file_errors = check_file_owned(self._manager, (), targets, dry_run=body.dry_run)
+        replacements, replacement_errors = await asyncio.to_thread(_replacements, world, body, targets)
+        file_errors = check_file_owned(self._manager, replacements, targets, dry_run=body.dry_run)
         intent = body.intent()
-        await intent.check(self._manager, world, (), targets)
+        await intent.check(self._manager, world, replacements, targets)
         undo_fields = intent.response_fields(is_written=True)
         warnings: list[str] = []
         # A resource that breaks the gateways must stay deletable.
@@ -254,18 +261,22 @@ class ChangeHandlers:
             failed_checks = [
                 *file_errors,
                 *intent.errors,
-                *check_not_emptying(world, (), deletable, body.confirm),
+                *(replacement_errors or check_not_emptying(world, replacements, deletable, body.confirm)),
             ]
-            findings = undo_fields | await preview.fields((), targets, warnings)
-            findings |= {"is_mass_deletion": transactions.is_mass_deletion(world, deletable)}
+            findings = undo_fields | await preview.fields(replacements, targets, warnings)
+            findings["is_mass_deletion"] = transactions.is_mass_deletion(
+                world, deletable, replacements
+            ) or bool(find_name_removal(world, replacements, deletable))
             return json_response({"deleted": [], "changes": changes, "refused": failed_checks, **findings})
-        require_role(request, *role_for_documents(targets))
+        require_role(request, *role_for_documents([*targets, *(each.key for each in replacements)]))
+        transactions.raise_unless_forced(replacement_errors, actor)
         actor = dataclasses.replace(intent.added_to(actor), confirmed_digest=body.confirm)
-        deleted = await transactions.delete_documents(self._manager.store, world, targets, actor)
-        if len(deleted) > BATCH_OPERATIONS:
+        names = await transactions.delete_documents(self._manager.store, world, targets, actor, replacements)
+        deleted = names[len(replacements) :]
+        if len(names) > BATCH_OPERATIONS:
             await wait_until_visible(self._manager, world, targets[0])
         return json_response(
-            {"deleted": deleted, **undo_fields, **await preview.fields((), targets, warnings)}
+            {"deleted": deleted, **undo_fields, **await preview.fields(replacements, targets, warnings)}
         )
 
     async def override(self, request: web.Request) -> web.Response:
@@ -317,12 +328,33 @@ class ChangeHandlers:
         return json_response({**result, **peers})
 
     async def confirm(self, request: web.Request) -> web.Response:
-        """Confirm the pending bulk deletions."""
+        """Confirm the pending bulk deletions, or the held version of the file of `gtm up`."""
         body = await read_body(request, Confirmation)
         actor = actor_of(request, body.reason)
         require_reason(body.reason)
-        count = await transactions.confirm_deletions(self._manager.store, self._manager.world, actor)
+        count = await self._manager.confirm_file(actor) if isinstance(self._manager, HoldsFile) else 0
+        count = count or await transactions.confirm_deletions(self._manager.store, self._manager.world, actor)
         return json_response({"confirmed": count})
+
+
+def _held_edit(world: World, documents: Sequence[Document]) -> dict[str, HeldEdit]:
+    """Return the response field that tells `gtm sync` which edits to hold."""
+    if (removal := find_name_removal(world, documents, ())) is None:
+        return {}
+    digest = edit_digest(world, documents, removal)
+    return {"held_edit": HeldEdit(digest, str(removal), list(map(str, removal.resources)))}
+
+
+def _replacements(
+    world: World, body: Deletion, targets: Sequence[DocumentKey]
+) -> tuple[Sequence[Document], list[str]]:
+    """Return the resources that a deletion also writes, and the failed safety checks of the whole change."""
+    if not body.replacements:
+        return (), []
+    prepared = prepare_text(world, body.replacements, set(targets), body.confirm)
+    if both := sorted({document.key for document in prepared.documents}.intersection(targets)):
+        raise ConfigError([f"{key}: is both deleted and in replacements; choose one" for key in both])
+    return prepared.documents, prepared.failed_checks
 
 
 def _selector_of(body: Removal, world: World) -> OverrideSelector:

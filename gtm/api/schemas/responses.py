@@ -8,6 +8,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from gtm.control.writes.name_removals import HeldEdit
 from gtm.drill.clients.plan import DrillClientPlan
 from gtm.drill.forecast import Forecast
 from gtm.drill.records import DrillScope, State
@@ -188,6 +189,8 @@ class Written(Struct):
     """The resources that `changes` describes."""
     finding_subjects: list[FindingSubject] = []
     """The severity and resource of each of the `findings`, except `breaks`."""
+    held_edit: HeldEdit | None = None
+    """For the dry run of an apply, the removal of DNS names that needs a confirmation."""
 
 
 class Deleted(Struct):

@@ -26,6 +26,7 @@ from gtm.control.diagnostics.service_health import (
 )
 from gtm.control.diagnostics.standbys import recovery_problems, services_with_standby
 from gtm.incidents.certificates import overdue_certificates, server_certificate_incidents
+from gtm.incidents.unserved_hosts import unserved_host_incidents
 from gtm.model.document import Cluster
 from gtm.model.expiry import CertificateDates
 from gtm.model.ids import RuleId, Sentence, ServiceKey, UnixTime
@@ -89,6 +90,7 @@ class DoctorInput:
     """This process's certificates, and those of etcd's members."""
     etcd: EtcdMembers | None = None
     """The health of etcd's members. None if the store is at no site, or is unreachable."""
+    observes_by_default: bool = False
 
     def active_clusters(self) -> dict[str, Cluster]:
         """Return the clusters with an agent that may receive traffic."""
@@ -404,6 +406,12 @@ def records(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
         yield problem, "write them again; running processes use the last known good values"
 
 
+def hosts(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """A zone, a publication or a gateway serves each host that a GlobalService lists."""
+    for incident in unserved_host_incidents(fleet.world, observe_by_default=fleet.observes_by_default):
+        yield incident.summary, incident.next_step
+
+
 def sidecars(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """Every pod that is labelled for injection has the sidecar, and NetworkPolicies suit the gateways."""
     for cluster, heartbeat in sorted(fleet.world.heartbeats.items()):
@@ -434,6 +442,7 @@ RULES: tuple[Callable[[DoctorInput], Iterator[ProblemAndFix]], ...] = (
     clocks,
     versions,
     records,
+    hosts,
     sidecars,
 )
 """All rules, in the order in which findings are reported."""

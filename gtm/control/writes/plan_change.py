@@ -11,6 +11,7 @@ from gtm.control.writes.active_records import plan_active_records
 from gtm.control.writes.check_secrets import check_secret_owners
 from gtm.control.writes.file_ownership import keys_left_out
 from gtm.control.writes.findings import findings_of, gateway_use_of
+from gtm.control.writes.name_removals import find_name_removal
 from gtm.control.writes.restrictions import check_restrictions
 from gtm.control.writes.running_processes import check_running_processes
 from gtm.control.writes.transactions import check_not_emptying, is_missing_from_store
@@ -54,16 +55,23 @@ class ResourceChangePreview:
         return {"diff": self.diff_lines} if dry_run else {}
 
 
-def prepare_text(world: World, manifest_text: str) -> ResourceChangePreview:
+def prepare_text(
+    world: World, manifest_text: str, keys_to_delete: Collection[DocumentKey] = (), confirmed_digest: str = ""
+) -> ResourceChangePreview:
     """Plan applying the manifests in `manifest_text`. Raises ConfigError with all their validation errors."""
     documents, findings = _load(world, manifest_text)
-    return prepare(world, documents, load_findings=findings)
+    return prepare(
+        world, documents, keys_to_delete, load_findings=findings, confirmed_digest=confirmed_digest
+    )
 
 
 def prepare_reload(
     world: World, file_text: str, owned_resources: Collection[DocumentKey]
 ) -> ResourceChangePreview:
-    """Plan replacing the file of `gtm up`. Only errors reject a reload. Raises ConfigError."""
+    """Plan replacing the file of `gtm up`. Raises ConfigError.
+
+    Only errors reject a reload, and only a removal of names holds it.
+    """
     loaded, findings = _load(world, file_text)
     documents = [document for document in loaded if not isinstance(document, Witness)]
     if not documents:
@@ -72,7 +80,10 @@ def prepare_reload(
         world, documents, keys_left_out(world, owned_resources, documents), load_findings=findings
     )
     errors = set(map(str, prepared.findings))
-    return replace(prepared, failed_checks=[check for check in prepared.failed_checks if check in errors])
+    failed_checks = [check for check in prepared.failed_checks if check in errors]
+    if removal := find_name_removal(world, documents, prepared.keys_to_delete):
+        failed_checks.append(f"{removal}; the file would wait for `gtm confirm`")
+    return replace(prepared, failed_checks=failed_checks)
 
 
 def _load(world: World, manifest_text: str) -> tuple[Sequence[Document], Sequence[Finding]]:
@@ -91,6 +102,7 @@ def prepare(
     *,
     load_findings: Sequence[Finding] = (),
     is_restore: bool = False,
+    confirmed_digest: str = "",
 ) -> ResourceChangePreview:
     """Plan writing `documents` and deleting `keys_to_delete`.
 
@@ -145,7 +157,7 @@ def prepare(
         findings=[*load_findings, *new_findings, *_listener_drain_warnings(world, new_world)],
         failed_checks=[
             *(error for error in errors if error not in old_findings),
-            *check_not_emptying(world, documents, keys_to_delete),
+            *check_not_emptying(world, documents, keys_to_delete, confirmed_digest),
         ],
     )
 

@@ -21,6 +21,7 @@ from gtm.control.writes.bulk import PreCommitConflictCheck, audited_names, write
 from gtm.control.writes.change_records import content_digest, describe_reach
 from gtm.control.writes.check_secrets import check_secret_owners
 from gtm.control.writes.encoding import encode_change
+from gtm.control.writes.name_removals import as_stored, edit_digest, find_name_removal
 from gtm.control.writes.running_processes import check_running_processes
 from gtm.control.writes.undone_versions import check_undone_versions
 from gtm.model.document import Cluster, Document, GlobalService
@@ -39,8 +40,8 @@ from gtm.store import codec, keys
 from gtm.store.bulk.staging import FractionDoneCallback, StagedChange, finish, no_progress
 from gtm.store.bulk.stored_format import PENDING
 from gtm.store.codec import DeletionApproval
-from gtm.store.fold import fold_batch
-from gtm.store.protocol import Committed, Compare, Delete, Put, Store, StoreKeyChange
+from gtm.store.fold import holds_deletion
+from gtm.store.protocol import Committed, Compare, Delete, Put, Store
 
 MAX_WEIGHT = 1_000_000
 _ATTEMPTS = 10
@@ -59,7 +60,7 @@ class Actor:
     undo_request: str = ""
     """A unique ID, if the managers should undo a change of resources that breaks a service."""
     confirmed_digest: str = ""
-    """The digest of the held mass deletion that this change confirms."""
+    """The digest of the held deletion or edit that this change confirms."""
 
 
 def is_missing_from_store(world: World, key: DocumentKey) -> bool:
@@ -95,15 +96,21 @@ def _changed_documents(world: World, documents: Sequence[Document]) -> list[Docu
 
 
 async def delete_documents(
-    store: Store, world: World, keys_to_delete: Sequence[DocumentKey], actor: Actor
+    store: Store,
+    world: World,
+    keys_to_delete: Sequence[DocumentKey],
+    actor: Actor,
+    replacements: Sequence[Document] = (),
 ) -> list[str]:
-    """Delete resources. Raises ConfigError for unknown ones and GuardRefused for a bulk deletion.
+    """Delete resources, and write `replacements` in the same revision. Return the names of both.
 
-    Followers keep a bulk deletion pending until it is confirmed. A forced one is confirmed immediately.
+    Raises ConfigError for unknown resources and GuardRefused for a bulk deletion. Followers keep a bulk
+    deletion pending until it is confirmed. A forced one is confirmed immediately.
     """
-    return await change_documents(
-        store, world, [], validate_deletion_keys(world, keys_to_delete), actor, "delete"
-    )
+    deletable = validate_deletion_keys(world, keys_to_delete)
+    if replacements:
+        raise_unless_forced(await check_undone_versions(store, world, replacements), actor)
+    return await change_documents(store, world, replacements, deletable, actor, "delete")
 
 
 def validate_deletion_keys(world: World, keys_to_delete: Sequence[DocumentKey]) -> list[DocumentKey]:
@@ -172,7 +179,7 @@ def guard_documents(
     except GuardRefused as error:
         error.by_resource = _blocked_deletions(world, keys_to_delete, actor.confirmed_digest)
         raise
-    return is_mass_deletion(world, keys_to_delete)
+    return is_mass_deletion(world, keys_to_delete, documents_to_write)
 
 
 def check_not_emptying(
@@ -186,13 +193,7 @@ def check_not_emptying(
     """
     failed_checks = list(check_single_active_deletions(world, keys_to_delete))
     failed_checks += check_renamed_services(world, documents_to_write, keys_to_delete)
-    if confirmed_digest:
-        failed_checks += _check_confirmation(world, keys_to_delete, confirmed_digest)
-    elif is_mass_deletion(world, keys_to_delete):
-        failed_checks.append(
-            f"this deletes {len(keys_to_delete)} of {len(world.documents)} resources, more than 30 % of "
-            "all resources, clusters or hosts at once: delete fewer at a time"
-        )
+    failed_checks += _check_removals(world, documents_to_write, keys_to_delete, confirmed_digest)
     remaining = {key: document for key, document in world.documents.items() if key not in keys_to_delete}
     remaining |= {document.key: document for document in documents_to_write}
     had_active_cluster = any(cluster.spec.state == "active" for cluster in world.clusters().values())
@@ -209,6 +210,22 @@ def check_not_emptying(
     ):
         failed_checks.append("this leaves no active cluster, so no traffic would be served: keep one active")
     return failed_checks
+
+
+def _check_removals(
+    world: World, documents: Sequence[Document], keys_to_delete: Collection[DocumentKey], digest: str
+) -> Iterator[str]:
+    """Yield the failed safety checks for removed DNS names and deleted resources. `digest` lifts them."""
+    if digest and keys_to_delete:
+        yield from _check_confirmation(world, keys_to_delete, digest)
+    elif removal := find_name_removal(world, documents, keys_to_delete):
+        if not digest or digest != edit_digest(world, documents, removal):
+            yield str(removal)
+    elif is_mass_deletion(world, keys_to_delete, documents):
+        yield (
+            f"this deletes {len(keys_to_delete)} of {len(world.documents)} resources, which is more than "
+            "30 % of all resources or clusters, or a whole zone: delete fewer at a time"
+        )
 
 
 def _blocked_deletions(world: World, keys_to_delete: Collection[DocumentKey], digest: str) -> dict[str, str]:
@@ -461,11 +478,15 @@ async def write_audit_record(
     await commit(store, world, [], [], actor, audit_action, audit_details)
 
 
-def is_mass_deletion(world: World, keys_to_delete: Collection[DocumentKey]) -> bool:
+def is_mass_deletion(
+    world: World, keys_to_delete: Collection[DocumentKey], documents_to_write: Sequence[Document] = ()
+) -> bool:
     """Return whether followers would keep this deletion pending, by running their own rule."""
-    revision = world.position.revision + 1
-    changes = [StoreKeyChange(keys.document(key), None, revision) for key in keys_to_delete]
-    return len(fold_batch(world, changes, revision).held) > len(world.held)
+    if not keys_to_delete:
+        return False
+    stored = as_stored(world)
+    written = stored.documents.update({document.key: document for document in documents_to_write})
+    return holds_deletion(stored.evolve(documents=written), {key for key in keys_to_delete if key in written})
 
 
 def overrides_guard(world: World) -> tuple[list[Compare], Put]:

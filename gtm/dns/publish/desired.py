@@ -6,8 +6,9 @@ taken round-robin from the others, heaviest first, up to `maxAnswers`. The data 
 so gtm and the external server agree on who owns a host.
 """
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
+from functools import partial
 from itertools import chain, zip_longest
 
 import msgspec
@@ -93,12 +94,17 @@ class PublishedShare:
     addresses: tuple[bytes, ...]
 
 
+FormerHosts = Callable[[Mapping[bytes, ServiceName]], Mapping[bytes, DesiredName]]
+"""Returns the records that names would have if their services still had them."""
+
+
 @dataclass(frozen=True, slots=True, kw_only=True)
 class DesiredRecords:
     """Desired records by lower-case wire-format name. `findings` lists settings that were not applied."""
 
     names: Mapping[bytes, DesiredName]
     findings: tuple[str, ...] = ()
+    former_hosts: FormerHosts = field(default=lambda _: {}, compare=False, repr=False)
 
 
 def desired_records(
@@ -147,7 +153,35 @@ def desired_records(
             is_down=not rrsets and is_down(spec, inputs, service),
             history=() if is_weighted else clusters_of_records(table, node, rrsets),
         )
-    return DesiredRecords(names=names, findings=findings)
+    former_hosts = partial(_former_host_records, spec, inputs, use_weighted_records=use_weighted_records)
+    return DesiredRecords(names=names, findings=findings, former_hosts=former_hosts)
+
+
+def _former_host_records(
+    spec: DnsPublicationSpec,
+    inputs: PublicationInputs,
+    service_by_name: Mapping[bytes, ServiceName],
+    *,
+    use_weighted_records: bool = False,
+) -> Mapping[bytes, DesiredName]:
+    """Return the records that names would have if their services, where they exist, still had them."""
+    hosts_by_service: dict[ServiceName, list[str]] = {}
+    for name, service in service_by_name.items():
+        if service in inputs.plan.services:
+            hosts_by_service.setdefault(service, []).append(name_to_text(name).removesuffix("."))
+    plans = {
+        service: msgspec.structs.replace(inputs.plan.services[service], hosts=tuple(hosts))
+        for service, hosts in hosts_by_service.items()
+    }
+    unrestricted = spec.model_copy(update={"namespaces": (), "cluster_hosts": True, "static_records": False})
+    inputs = replace(inputs, plan=msgspec.structs.replace(inputs.plan, services=plans), zones={})
+    names = desired_records(unrestricted, inputs, use_weighted_records=use_weighted_records).names
+    # Without reports, a name keeps its records.
+    return {
+        name: records
+        for name, records in names.items()
+        if name in service_by_name and (records.rrsets or records.is_down)
+    }
 
 
 def clusters_of_records(

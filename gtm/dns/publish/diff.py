@@ -4,12 +4,12 @@
 A name is written only if its TXT registry record names this owner, or if it has neither a registry record nor
 records of the desired types. `adopt` also takes over unowned records.
 
-If more than 30% and more than 3 of the owned names would lose all records, those deletions wait for
-confirmation. Additions, replacements and `allDown: noData` proceed, because failover must not wait for an
-operator.
+A mass removal, the removal of the last names and that of an adopted name wait for confirmation. Meanwhile,
+such a name follows its service. Additions, replacements and `allDown: noData` proceed, because failover must
+not wait for an operator.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
@@ -18,7 +18,7 @@ from gtm.dns.compiler.record_history import parse_history, rdatas_of, render_his
 from gtm.dns.compiler.unresolved import STEERED_TYPES
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_to_text
-from gtm.dns.publish.desired import DesiredName, WeightedRecords
+from gtm.dns.publish.desired import DesiredName, FormerHosts, WeightedRecords
 from gtm.dns.publish.kept_records import leads_to_closed_cluster, rrsets_of, shares_of
 from gtm.dns.publish.txt_registry import (
     OwnerClaim,
@@ -29,9 +29,9 @@ from gtm.dns.publish.txt_registry import (
     render_claim,
 )
 from gtm.dns.rdata.parser import type_name
+from gtm.model.hosts.removals import needs_confirmation
 from gtm.model.ids import RecordTypeCode
 
-MASS_DELETION_FRACTION, MASS_DELETION_COUNT = 0.3, 3
 _MAX_HISTORY_LENGTH = 400
 """An RFC 2136 update holds the old and new owner records of 40 names in 64 KiB."""
 _BESIDE_CNAME = frozenset((int(RRType.CNAME), 46, 47))
@@ -93,6 +93,8 @@ class PublicationDiff:
 
     changes: tuple[NameChange, ...] = ()
     unconfirmed_deletions: tuple[NameChange, ...] = ()
+    following: tuple[bytes, ...] = ()
+    """The names in `unconfirmed_deletions` that still follow their service."""
     foreign_names: tuple[UnwritableName, ...] = ()
     owned_count: int = 0
     service_by_name: Mapping[bytes, str] = field(default_factory=dict, compare=False)
@@ -107,51 +109,69 @@ def compare(
     registry_label: str,
     adopt_existing: bool = False,
     allow_mass_deletion: bool = False,
+    former_hosts: FormerHosts = lambda _: {},
 ) -> PublicationDiff:
     """Return the changes from `contents` to `desired`, sorted by name."""
     registered = registrations(contents, registry_label)
-    owned_names = {
-        name
-        for name, registration in registered.items()
-        if registration.claim and registration.claim.owner_id == owner_id
+    claims = {
+        name: entry.claim
+        for name, entry in registered.items()
+        if entry.claim and entry.claim.owner_id == owner_id
     }
-    changes: list[NameChange] = []
-    foreign: list[UnwritableName] = []
-    for name in sorted(desired.keys() | owned_names):
-        difference = _diff_name(
-            name,
-            desired.get(name),
-            contents,
-            registered.get(name),
-            owner_id,
-            registry_label,
-            adopt_existing=adopt_existing,
+
+    def diff_of(name: bytes, records: DesiredName | None) -> NameChange | UnwritableName | None:
+        entry = registered.get(name)
+        return _diff_name(
+            name, records, contents, entry, owner_id, registry_label, adopt_existing=adopt_existing
         )
-        if isinstance(difference, NameChange):
-            changes.append(difference)
-        elif difference is not None:
-            foreign.append(difference)
-    down = {name for name, records in desired.items() if records.is_down}
-    pending_deletions = [
-        change for change in changes if change.removes_all_records and change.name not in down
-    ]
-    if allow_mass_deletion or not is_mass_deletion(len(pending_deletions), len(owned_names)):
-        pending_deletions = []
+
+    differences = [diff_of(name, desired.get(name)) for name in sorted(desired.keys() | claims.keys())]
+    changes = {each.name: each for each in differences if isinstance(each, NameChange)}
+    held = (
+        [] if allow_mass_deletion else _held_deletions([*changes.values()], desired, claims, adopt_existing)
+    )
+    left = {change.name: claims[change.name].service for change in held if change.name not in desired}
+    followed = {
+        name: diff_of(name, records) for name, records in (former_hosts(left) if left else {}).items()
+    }
+    for change in held:
+        del changes[change.name]
+    changes |= {name: each for name, each in followed.items() if isinstance(each, NameChange)}
     return PublicationDiff(
-        changes=tuple(change for change in changes if change not in pending_deletions),
-        unconfirmed_deletions=tuple(pending_deletions),
-        foreign_names=tuple(foreign),
-        owned_count=len(owned_names),
+        changes=tuple(changes[name] for name in sorted(changes)),
+        unconfirmed_deletions=tuple(held),
+        following=tuple(name for name, each in followed.items() if not isinstance(each, UnwritableName)),
+        foreign_names=tuple(each for each in differences if isinstance(each, UnwritableName)),
+        owned_count=len(claims),
         service_by_name={name: entry.claim.service for name, entry in registered.items() if entry.claim},
     )
 
 
-def is_mass_deletion(removed_name_count: int, owned_name_count: int) -> bool:
-    """Return whether deleting this many names needs confirmation."""
-    return (
-        removed_name_count > MASS_DELETION_COUNT
-        and removed_name_count > MASS_DELETION_FRACTION * owned_name_count
-    )
+def _held_deletions(
+    changes: Sequence[NameChange],
+    desired: Mapping[bytes, DesiredName],
+    claims: Mapping[bytes, OwnerClaim],
+    adopt_existing: bool,
+) -> list[NameChange]:
+    deletions = [
+        change
+        for change in changes
+        if change.name not in desired or (change.removes_all_records and not desired[change.name].is_down)
+    ]
+    if needs_confirmation(len(deletions), len(claims), is_emptied=not desired):
+        return deletions
+    return [
+        change
+        for change in deletions
+        if change.name not in desired and _is_adopted(claims[change.name], adopt_existing)
+    ]
+
+
+def _is_adopted(claim: OwnerClaim | None, adopt_existing: bool) -> bool:
+    """Under `adopt`, a name whose owner record does not say may have been adopted."""
+    if claim is None:
+        return False
+    return adopt_existing if claim.is_adopted is None else claim.is_adopted
 
 
 def apply(contents: ZoneContents, changes: tuple[NameChange, ...]) -> ZoneContents:
@@ -227,6 +247,9 @@ def _diff_name(
             write_counter=claim.write_counter + 1 if claim else 1,
             service=desired.service,
             history=history,
+            is_adopted=_is_adopted(claim, adopt_existing) or bool(existing.keys() - owned_rrsets.keys())
+            if adopt_existing
+            else claim and claim.is_adopted,
         ),
         old_rrsets={**owned_rrsets, **existing},
         new_rrsets=desired.rrsets,

@@ -5,7 +5,6 @@ from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
 
-from gtm.dns.publish.diff import is_mass_deletion
 from gtm.dns.publish.external_dns import (
     SERVICE,
     DesiredDnsEndpoint,
@@ -14,6 +13,7 @@ from gtm.dns.publish.external_dns import (
     endpoints_of,
 )
 from gtm.dns.publish.report import Line, Proposal
+from gtm.model.hosts.removals import needs_confirmation
 
 LOST_LEADERSHIP = "another manager now publishes the records"
 
@@ -30,7 +30,7 @@ def propose_changes(
 ) -> Proposal:
     """Return the changes by object name. `reason_by_foreign_name` explains each name that another owner uses.
 
-    A mass removal of records is held back unless `allow_mass_deletion` is set.
+    A mass removal of records, or that of the last ones, is held back unless `allow_mass_deletion` is set.
     """
     changes = [
         Line(
@@ -46,7 +46,9 @@ def propose_changes(
     pending_deletions = {
         line.name: line for line in changes if line.before and not line.after and line.name not in down
     }
-    if allow_mass_deletion or not is_mass_deletion(len(pending_deletions), len(owned_objects)):
+    if allow_mass_deletion or not needs_confirmation(
+        len(pending_deletions), len(owned_objects), is_emptied=not desired_objects
+    ):
         pending_deletions = {}
     services = {
         line.name: service

@@ -50,6 +50,8 @@ class Proposal(msgspec.Struct, frozen=True, kw_only=True):
     """Names that change."""
     held: tuple[Line, ...] = ()
     """Deletions that wait for an operator's confirmation."""
+    following: tuple[DnsName, ...] = ()
+    """Names in `held` that still follow their service's health."""
     foreign: tuple[DnsName, ...] = ()
     """Names that have another owner and are not changed."""
     findings: tuple[str, ...] = ()
@@ -80,6 +82,7 @@ def proposal_of(
         services=services if services and not was_written else msgspec.UNSET,
         changes=tuple(map(_line, diff.changes)),
         held=tuple(map(_line, diff.unconfirmed_deletions)),
+        following=tuple(map(name_to_text, diff.following)),
         foreign=tuple(map(str, diff.foreign_names)),
         stale=tuple(
             name_to_text(foreign.name) for foreign in diff.foreign_names if foreign.has_leftover_owned_records

@@ -74,6 +74,7 @@ class ServerPublication:
                 owner_id=self._spec.owner,
                 registry_label=self._spec.registry_label,
                 adopt_existing=self._spec.adopt,
+                former_hosts=desired.former_hosts,
                 allow_mass_deletion=allow_mass_deletion,
             )
             if dry_run:

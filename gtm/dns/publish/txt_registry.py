@@ -36,6 +36,8 @@ class OwnerClaim:
     write_counter: int
     service: ServiceName = ""
     history: str = ""
+    is_adopted: bool | None = None
+    """Whether the name had records before gtm claimed it. It is only recorded under `adopt`."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -59,6 +61,8 @@ def render_claim(claim: OwnerClaim) -> bytes:
     fields = [_HERITAGE, f"owner={claim.owner_id}", f"types={types}", f"version={claim.write_counter}"]
     if claim.service:
         fields.append(f"service={claim.service}")
+    if claim.is_adopted is not None:
+        fields.append(f"adopted={'yes' if claim.is_adopted else 'no'}")
     if claim.history:
         fields.append(f"clusters={claim.history}")
     return txt_rdata(",".join(fields).encode())
@@ -98,6 +102,7 @@ def parse_claim(rdata: bytes) -> OwnerClaim | None:
         write_counter=int(version),
         service=fields.get("service", ""),
         history=fields.get("clusters", ""),
+        is_adopted=fields["adopted"] != "no" if "adopted" in fields else None,
     )
 
 

@@ -98,7 +98,7 @@ def _split_service(world: World, zones: ZoneIndex, key: ServiceKey) -> dict[Serv
         return parts
     moved_parts = []
     for cluster, report in reports.items():
-        if moved := {host for host in report.hosts if _has_own_service(zones, key.namespace, host)}:
+        if moved := {host for host in report.hosts if has_own_service(zones, key.namespace, host)}:
             # The object's report stays, so that the preview of a GlobalService for it finds its clusters.
             parts[key] = parts[key].set(cluster, _with_hosts(report, set(report.hosts) - moved))
             moved_parts += [(cluster, host, _host_report(report, host)) for host in moved]
@@ -110,7 +110,7 @@ def _split_service(world: World, zones: ZoneIndex, key: ServiceKey) -> dict[Serv
     return parts
 
 
-def _has_own_service(zones: ZoneIndex, namespace: str, host: str) -> bool:
+def has_own_service(zones: ZoneIndex, namespace: str, host: str) -> bool:
     return any(
         rules.resource.spec.service_per_host and rules.allows(namespace) for rules in zones.containing(host)
     )

@@ -63,6 +63,9 @@ class ZoneIndex:
     def __hash__(self) -> int:
         return hash((*self._zones, *self._publications))
 
+    def all_rules(self) -> list[ZoneRules]:
+        return [*self._zones.values(), *(rules for each in self._publications.values() for rules in each)]
+
     def containing(self, host: str) -> list[ZoneRules]:
         """Return the most specific zone of a host and all its publications, longest origin first."""
         found: list[ZoneRules] = []

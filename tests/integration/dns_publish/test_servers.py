@@ -98,6 +98,39 @@ async def test_names_are_claimed_changed_emptied_and_withdrawn(primary: Primary,
     assert await primary.texts("mail") == ["192.0.2.25"]
 
 
+async def test_an_adopted_name_follows_its_service_until_its_deletion_is_confirmed(
+    primary: Primary, secret_file: Path
+) -> None:
+    def with_typos(**weights: int) -> PublicationInputs:
+        routes = route("", **weights)
+        hosts = {"mail": "mial.exmaple.test", "web": f"wbe.{ZONE}"}
+        return PublicationInputs(
+            plan=plan(5, **{name: service(routes, hosts=(hosts[name],)) for name in hosts})
+        )
+
+    await put(publication(primary.address, secret_file, adopt=True), inputs("mail", "web", us=100))
+    restarted = publication(primary.address, secret_file)
+    proposal = await put(restarted, with_typos(us=100))
+    assert [line.name for line in proposal.held] == list(proposal.following) == [f"mail.{ZONE}."]
+    assert (await primary.texts("mail"), await primary.texts("web")) == (["203.0.113.11"], ["NXDOMAIN"])
+    assert (await put(restarted, with_typos(eu=100))).held
+    assert await primary.texts("mail") == ["203.0.113.1", "203.0.113.2"]
+    await put(restarted, with_typos(eu=100), allow_mass_deletion=True)
+    assert await primary.texts("mail") == ["NXDOMAIN"]
+
+
+async def test_the_last_name_is_deleted_only_after_a_confirmation(
+    primary: Primary, secret_file: Path
+) -> None:
+    one = publication(primary.address, secret_file)
+    await put(one, inputs("web", us=100))
+    other = PublicationInputs(plan=plan(5, api=service(route("", eu=100), hosts=("api.other.test",))))
+    assert (await put(one, other)).held
+    assert await primary.texts("web") == ["203.0.113.11"]
+    await put(one, other, allow_mass_deletion=True)
+    assert await primary.texts("web") == ["NXDOMAIN"]
+
+
 async def test_a_dry_run_writes_nothing(primary: Primary, secret_file: Path) -> None:
     proposal = await put(publication(primary.address, secret_file), inputs("web"), dry_run=True)
     assert actions(proposal) == {"web": "claim"}

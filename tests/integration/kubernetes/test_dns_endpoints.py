@@ -220,7 +220,9 @@ async def test_an_object_that_changes_after_the_list_is_checked_again(cluster, k
             subprocess.run([tool("kubectl"), *options, *edit, "--overwrite"], check=True)
         return True
 
-    proposal = await publish(target(kubeconfig), inputs, edit_before_the_first_write)
+    proposal = await publish(
+        target(kubeconfig), inputs, edit_before_the_first_write, allow_mass_deletion=True
+    )
     untouched = (await objects(cluster)).get(WEB, {}).get("spec") == before
     assert (untouched, len(proposal.changes)) == ((False, 1) if owner == "prod" else (True, 0))
 

@@ -60,7 +60,7 @@ async def test_a_bulk_change_is_applied_served_backed_up_rolled_back_and_restore
         await until(lambda: app.world.documents == before)
         await gtm(stage, node, "rollback", "2")
         await until(lambda: app.world.documents == after)
-        await gtm(stage, node, "delete", "DnsZone", "large")
+        await gtm(stage, node, "delete", "DnsZone", "large", "--force", "--reason", "its last names")
         await gtm(stage, node, "apply", "-f", "-", stdin=zone_text(["www A 192.0.2.78"]))
         await until(lambda: app.world.documents != after and len(app.world.documents) == len(after))
         assert "changed again" in (await gtm(stage, node, "rollback", "1", exits=3)).err

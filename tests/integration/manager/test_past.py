@@ -96,12 +96,13 @@ async def _is(stage: Stage, node: Node, eu: int | None) -> bool:
 
 async def test_what_was_deleted_comes_back_and_what_was_added_goes(stage: Stage, node: Node) -> None:
     await gtm(stage, node, "get", "GlobalService/shop/web")
-    await gtm(stage, node, "delete", "GlobalService/shop/web")
+    await gtm(stage, node, "delete", "GlobalService/shop/web", exits=3)  # the zone's last name
+    await gtm(stage, node, "delete", "GlobalService/shop/web", "--force", "--reason", "retired")
     await gtm(stage, node, "get", "GlobalService/shop/web", exits=2)
     await gtm(stage, node, "rollback", "1")
     await until_answered(lambda: _is(stage, node, None))
     await gtm(stage, node, "apply", "-f", "-", stdin=(WEIGHTS % 1).replace("web", "new"))
-    await gtm(stage, node, "rollback", "3")
+    await gtm(stage, node, "rollback", "4")
 
     async def gone() -> bool:
         async with stage.client(node) as client:

@@ -20,7 +20,7 @@ RECORDS = "{name: www, type: A, values: [127.0.0.9]}, {name: unused, type: A, va
 
 async def test_a_removed_name_is_an_incident_while_it_is_queried(tmp_path):
     up = Standalone(tmp_path)
-    original = zone()
+    original = zone() + SERVICE % "api"
     up.file.write_text(original.replace("records: [", "records: [" + RECORDS))
     async with up.running():
         assert await up.answer("www.shop.test") == ["127.0.0.9"]

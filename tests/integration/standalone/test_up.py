@@ -53,7 +53,9 @@ async def test_the_file_is_reloaded_and_its_last_good_version_survives_errors_an
         assert await up.answer("ns1.zone5.test") == ["127.0.0.1"]
         assert (await up.gtm("apply", "-f", str(extra))).code == 0
 
-        up.file.write_text(zone(address="127.0.0.2"))  # a mass deletion, which needs no confirmation
+        up.file.write_text(zone(address="127.0.0.2"))
+        await until(lambda: "file_held" in up.log.read_text())
+        assert (await up.gtm("confirm", "--reason", "retired")).code == 0
         await up.until_answer("ns1.zone5.test")
         assert await up.answer("ns1.shop.test") == ["127.0.0.2"]
         assert await up.answer("ns1.extra.test") == ["127.0.0.1"]

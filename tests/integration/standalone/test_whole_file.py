@@ -13,8 +13,9 @@ LOSS = "shop/web: www.shop.test would lose its DNS answers"
 
 async def test_a_file_that_omits_a_service(tmp_path):
     up, proposed = Standalone(tmp_path), tmp_path / "next.yaml"
-    up.file.write_text(zone() + SERVICE % "www")
-    proposed.write_text(zone())
+    rest = zone() + SERVICE.replace("name: web", "name: api") % "api" + "---"
+    up.file.write_text(rest + SERVICE % "www")
+    proposed.write_text(rest)
     async with up.running():
         await up.until_answer("www.shop.test", "127.0.0.9")
         plain = await up.gtm("diff", "-f", str(proposed))
@@ -29,5 +30,9 @@ async def test_a_file_that_omits_a_service(tmp_path):
         assert "whole-file" not in (await up.gtm("diff", "-f", str(up.file))).out
         assert await up.answer("www.shop.test") == ["127.0.0.9"]
 
-        up.file.write_text(zone())
+        proposed.write_text(zone())
+        emptied = await up.gtm("diff", "-f", str(proposed), "--whole-file")
+        assert "the last names of shop.test" in " ".join((emptied.out + emptied.err).split())
+
+        up.file.write_text(rest)
         await until(lambda: LOSS in up.log.read_text())

@@ -25,6 +25,7 @@ from gtm.store import codec, keys
 from gtm.store.follower import Follower
 from gtm.store.protocol import Delete, Put, Store
 from tests.support.following import Seen
+from tests.support.host_owners import zone
 from tests.support.records import cluster, heartbeat, report, service
 from tests.support.waiting import until
 
@@ -228,7 +229,10 @@ async def test_the_last_active_cluster_neither_leaves_nor_goes_unless_forced(wor
 async def test_the_guard_on_deletions_is_the_rule_that_followers_hold_by(world_of: Followed) -> None:
     """Few documents, but more than 30 % of all hosts."""
     names = [f"h{number}.example.org" for number in range(9)]
-    store, world = world_of.store, await _fill(world_of, service("many", *names), *_clusters(20))
+    store, world = (
+        world_of.store,
+        await _fill(world_of, zone(origin="example.org"), service("many", *names), *_clusters(20)),
+    )
     with pytest.raises(GuardRefused):
         await transactions.delete_documents(store, world, [service("many").key], ANN)
 

@@ -95,7 +95,7 @@ async def api():
         (("POST", "overrides", DRAIN), ("POST", "overrides", {**DRAIN, "cluster": "us"})),
         (
             ("POST", "documents", {"text": zone("new")}),
-            ("DELETE", "documents", {"documents": [["DnsZone", "", "new"]]}),
+            ("DELETE", "documents", {"documents": [["DnsZone", "", "new"]], **FORCED}),
         ),
     ],
 )

@@ -11,10 +11,12 @@ from gtm.store import codec, keys
 from gtm.store.codec import DeletionApproval, Epoch, StoreRecord
 from gtm.store.fold import fold_batch, fold_listing
 from gtm.store.protocol import Entry, Listing, StoreKeyChange
+from tests.support.host_owners import zone
 from tests.support.records import cluster, examples, heartbeat, report, service
 
 OLD, NEW = 100, 200
 """Cluster ids of etcd before and after a restore."""
+_ZONE = {"config/dnszone/_/example": zone(origin="example.org")}
 
 
 def _put(world: World, records: Mapping[str, StoreRecord | bytes]) -> World:
@@ -116,13 +118,13 @@ def test_clusters_are_counted_among_clusters() -> None:
 
 
 def test_hosts_are_counted_too() -> None:
-    world = _started({**_services(2, hosts=4), **_clusters(10)})
+    world = _started({**_ZONE, **_services(2, hosts=4), **_clusters(10)})
     after = _delete(world, "config/globalservice/shop/s0")
     assert set(after.held) == {"config/globalservice/shop/s0"}
 
 
 def test_hosts_that_move_to_another_service_in_the_same_revision_do_not_count() -> None:
-    world = _started(_services(2, hosts=4))
+    world = _started({**_ZONE, **_services(2, hosts=4)})
     moved = service("other", *(f"h{j}.s0.example.org" for j in range(4)))
     revision = world.position.revision + 1
     changes = [

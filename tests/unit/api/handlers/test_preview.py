@@ -21,6 +21,7 @@ from tests.unit.api.test_consistency import manager
 
 RULE = {"documents": [["DestinationRule", "shop", "web"]]}
 ZONE = {"documents": [["DnsZone", "", "example"]]}
+FORCED = {"force": True, "reason": "it has the last names"}
 ROUTE = """
 apiVersion: networking.istio.io/v1
 kind: VirtualService
@@ -82,7 +83,7 @@ async def test_a_preview_that_fails_says_so_and_the_change_is_written(api, monke
         raise KeyError("a bug")
 
     monkeypatch.setattr(runner, "preview", failing)
-    response = await api.ask("DELETE", "documents", ZONE, by="root")
+    response = await api.ask("DELETE", "documents", ZONE | FORCED, by="root")
     assert response["deleted"] == ["DnsZone/example"]
     assert "web.example.com would lose" in response["breaks"][0]
     assert response["breaks"][-1].startswith("warning: the preview failed (KeyError")
@@ -96,7 +97,7 @@ async def test_a_preview_that_hangs_delays_no_change_and_says_so(api, monkeypatc
         yield from preview(*arguments)
 
     monkeypatch.setattr(runner, "preview", hanging)
-    deletion = asyncio.create_task(api.ask("DELETE", "documents", ZONE, by="root"))
+    deletion = asyncio.create_task(api.ask("DELETE", "documents", ZONE | FORCED, by="root"))
     try:
         await until(lambda: DocumentKey("DnsZone", "", "example") not in api.backend.world.documents)
         assert not deletion.done()

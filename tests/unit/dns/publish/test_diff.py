@@ -10,7 +10,7 @@ from gtm.dns.answer_table.table import Records
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.publish.desired import DesiredName
-from gtm.dns.publish.diff import NameChangeKind, PublicationDiff, apply, compare, is_mass_deletion
+from gtm.dns.publish.diff import NameChangeKind, PublicationDiff, apply, compare
 from gtm.dns.publish.report import proposal_of
 from gtm.dns.publish.rfc2136_messages import batches, render_update
 from gtm.dns.publish.txt_registry import (
@@ -21,6 +21,7 @@ from gtm.dns.publish.txt_registry import (
     registry_name,
     render_claim,
 )
+from gtm.model.hosts.removals import is_mass_removal
 from tests.support.effort import tries
 
 ORIGIN = name_from_text("e.test.")
@@ -146,9 +147,9 @@ def test_a_mass_deletion_awaits_confirmation_while_other_changes_proceed() -> No
     assert len(differ(want, contents, allow_mass_deletion=True).changes) == 6
     few = {name: wanted(1) for name in NAMES[3:]}
     assert len(differ(few, contents).changes) == 3, "three names are never too many"
-    assert is_mass_deletion(4, 10)
-    assert not is_mass_deletion(4, 14)
-    assert not is_mass_deletion(3, 3)
+    assert is_mass_removal(4, 10)
+    assert not is_mass_removal(4, 14)
+    assert not is_mass_removal(3, 3)
 
 
 def test_an_owner_claim_round_trips() -> None:

@@ -1,0 +1,77 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Applies the safety check for DNS names (gtm.model.hosts.removals) to a write. Pure."""
+
+import hashlib
+from collections.abc import Collection, Sequence
+
+from msgspec import Struct
+
+from gtm.control.writes.sync_copies import digest_of
+from gtm.dns.zone import records_for_clients
+from gtm.model.document import DnsZone, Document, GlobalService
+from gtm.model.hosts.removals import NameRemoval, held_removal
+from gtm.model.hosts.status import RecordTypesByName
+from gtm.model.ids import DocumentKey, DocumentName, FailedSafetyCheck
+from gtm.model.persistent_map import Map
+from gtm.model.sync_record import COPIES
+from gtm.model.world import World
+from gtm.policy.multicluster.implicit_services import is_implied
+
+
+class HeldEdit(Struct):
+    """Edits that remove too many DNS names, or a zone's last names."""
+
+    digest: str
+    """The value of `confirm` that allows these edits."""
+    reason: FailedSafetyCheck
+    """What the edits remove."""
+    resources: list[DocumentName]
+    """The edited resources that can remove names."""
+
+
+def as_stored(world: World) -> World:
+    """Return a planner's state without its implicit services, and with the reports as agents wrote them."""
+    implicit = {key for key, document in world.documents_of(GlobalService).items() if is_implied(document)}
+    if implicit:
+        written = {key: document for key, document in world.documents.items() if key not in implicit}
+        world = world.evolve(documents=Map(written))
+    if world.stored_services is None:
+        return world
+    return world.evolve(services=world.stored_services, stored_services=None)
+
+
+def find_name_removal(
+    world: World, documents_to_write: Sequence[Document], keys_to_delete: Collection[DocumentKey]
+) -> NameRemoval | None:
+    """Return the removal of names that a change needs a confirmation for, if any."""
+    changes: dict[DocumentKey, Document | None] = dict.fromkeys(keys_to_delete)
+    changes |= {document.key: document for document in documents_to_write}
+    parsed: dict[int, RecordTypesByName] = {}
+
+    def parse_once(zone: DnsZone) -> RecordTypesByName:
+        if id(zone) not in parsed:
+            parsed[id(zone)] = records_for_clients(zone)
+        return parsed[id(zone)]
+
+    return held_removal(as_stored(world), changes, parse_once)
+
+
+def edit_digest(world: World, documents_to_write: Sequence[Document], removal: NameRemoval) -> str:
+    """Identify the edits that remove names.
+
+    The stored copies have their objects' generations, so an old digest confirms no later edit.
+    """
+    causes = set(removal.resources)
+    lines = []
+    for document in documents_to_write:
+        if document.key in causes:
+            stored = world.documents.get(document.key)
+            copies = stored.metadata.annotations.get(COPIES, "") if stored else ""
+            content = digest_of(document.model_dump(mode="json", by_alias=True))
+            lines.append(f"{document.key} {content} {copies}")
+    return short_digest(lines)
+
+
+def short_digest(lines: Collection[str]) -> str:
+    digest = hashlib.sha256("\n".join(sorted(lines)).encode()).hexdigest()
+    return f"d{digest[:11]}"  # With a letter first, YAML never reads it as a number.
