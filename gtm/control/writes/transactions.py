@@ -29,6 +29,7 @@ from gtm.model.errors import ConfigError, GuardRefused, RecordError, StaleWrite
 from gtm.model.ids import DocumentKey
 from gtm.model.override import Override
 from gtm.model.pending_deletions import fleet_pending_deletions
+from gtm.model.recent_changes import ChangeScope
 from gtm.model.sync_record import deleted_copy
 from gtm.model.world import World
 from gtm.policy.finding import Severity
@@ -59,6 +60,8 @@ class Actor:
     """Whether a change of resources is a deliberate shutdown."""
     undo_request: str = ""
     """A unique ID, if the managers should undo a change of resources that breaks a service."""
+    previewed: ChangeScope | None = None
+    """The losses that the preview of such a change has found."""
     confirmed_digest: str = ""
     """The digest of the held deletion or edit that this change confirms."""
 
@@ -282,7 +285,9 @@ async def write_documents(
     deleted_keys = [keys.document(key) for key in keys_to_delete]
     active = await asyncio.to_thread(_active_records, world, documents_to_write, keys_to_delete, audit_action)
     writes += active.take_excess(world)
-    details = await asyncio.to_thread(describe_reach, world, documents_to_write, keys_to_delete)
+    details = await asyncio.to_thread(
+        describe_reach, world, documents_to_write, keys_to_delete, actor.previewed
+    )
     details |= audit_details or {}
     guard_compares, guard_puts = extra_compares_and_puts
     absent = [Compare(put.key, 0) for put in create_only_puts]

@@ -199,3 +199,17 @@ async def test_a_request_that_outlived_an_outage_of_etcd_is_not_acted_on(fleet, 
         await fleet.report(1, failing=True)
         assert (await fleet.records(2))[1]["verdict"] == "unknown"
         assert await fleet.has_route()
+
+
+async def test_the_record_of_a_watched_change_has_the_names_that_it_removes(fleet):
+    async with running(fleet.first):
+        await fleet.stage.settled(fleet.first)
+        stored = await fleet.stage.ask(fleet.first, "documents")
+        service = next(each for each in stored if each["kind"] == "GlobalService")
+        hosts = service["spec"]["hosts"]
+        for extra in (["old.example.org"], []):
+            service["spec"]["hosts"] = [*hosts, *extra]
+            await fleet.apply(json.dumps(service), undo_if_broken=not extra)
+            await fleet.stage.settled(fleet.first)
+        scope = (await fleet.records(2))[1]["scope"]
+    assert (scope["losing"], scope["lost_names"]) == (["shop/web"], ["old.example.org"])
