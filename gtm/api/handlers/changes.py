@@ -31,6 +31,7 @@ from gtm.control.plan_time import start_of_duration
 from gtm.control.writes import transactions
 from gtm.control.writes.bulk import wait_until_visible
 from gtm.control.writes.file_ownership import HoldsFile, check_file_owned, keys_left_out
+from gtm.control.writes.gateway_check import deletion_errors
 from gtm.control.writes.name_removals import HeldEdit, edit_digest, find_name_removal
 from gtm.control.writes.override_switch import wait_for_latest_overrides
 from gtm.control.writes.plan_change import deletion_warnings, prepare_reload, prepare_text
@@ -262,6 +263,7 @@ class ChangeHandlers:
                 *file_errors,
                 *intent.errors,
                 *(replacement_errors or check_not_emptying(world, replacements, deletable, body.confirm)),
+                *([] if replacements else await asyncio.to_thread(deletion_errors, world, deletable)),
             ]
             findings = undo_fields | await preview.fields(replacements, targets, warnings)
             findings["is_mass_deletion"] = transactions.is_mass_deletion(

@@ -44,16 +44,11 @@ def findings_of(
     create_revisions: Mapping[DocumentKey, int],
     *,
     load_findings: Sequence[Finding] = (),
-    changed_documents: Sequence[Document] | None = None,
     gateway_use: GatewayUse | None = None,
 ) -> list[Finding]:
     """Return `load_findings`, followed by all findings that need only the resources."""
     findings = resource_findings(
-        documents,
-        create_revisions,
-        load_findings=load_findings,
-        changed_documents=changed_documents,
-        gateway_use=gateway_use,
+        documents, create_revisions, load_findings=load_findings, gateway_use=gateway_use
     )
     world = World(documents=Map({each.key: each for each in documents}), created=Map(create_revisions))
     return [*findings, *gateway_findings(world).values()]

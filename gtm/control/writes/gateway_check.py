@@ -40,9 +40,13 @@ _MAX_DELETIONS_TO_BLAME = 20
 
 
 def check_gateway_config(
-    world: World, documents_to_write: Sequence[Document], keys_to_delete: Collection[DocumentKey]
+    world: World,
+    documents_to_write: Sequence[Document],
+    keys_to_delete: Collection[DocumentKey],
+    *,
+    is_restore: bool = False,
 ) -> list[Finding]:
-    """Return the errors and warnings that the change adds."""
+    """Return the errors and warnings that the change adds. An error in a backup never stops its restore."""
     written = [each for each in documents_to_write if changes_behavior(world.documents.get(each.key), each)]
     keys = [*(document.key for document in written), *keys_to_delete]
     may_add_errors = (
@@ -63,15 +67,11 @@ def check_gateway_config(
     if any(finding.severity is Severity.ERROR for finding in of_others):
         stored = gateway_findings(before)  # A service that was not built may have the same error.
     return [
-        finding
+        replace(finding, severity=Severity.WARNING) if is_restore else finding
         for identity, finding in found.items()
         # Another resource's patch may match a service that was not built.
         if identity not in stored and (finding.severity is Severity.ERROR or finding not in of_others)
     ]
-
-
-def as_warnings(findings: Sequence[Finding]) -> list[Finding]:
-    return [replace(finding, severity=Severity.WARNING) for finding in findings]
 
 
 def deletion_errors(world: World, keys_to_delete: Collection[DocumentKey]) -> list[str]:

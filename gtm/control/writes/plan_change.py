@@ -10,7 +10,8 @@ from dataclasses import dataclass, replace
 from gtm.control.writes.active_records import plan_active_records
 from gtm.control.writes.check_secrets import check_secret_owners
 from gtm.control.writes.file_ownership import keys_left_out
-from gtm.control.writes.findings import findings_of, gateway_use_of
+from gtm.control.writes.findings import gateway_use_of, resource_findings
+from gtm.control.writes.gateway_check import check_gateway_config
 from gtm.control.writes.name_removals import find_name_removal
 from gtm.control.writes.restrictions import check_restrictions
 from gtm.control.writes.running_processes import check_running_processes
@@ -122,7 +123,7 @@ def prepare(
     changed_documents = [
         document for document in documents if current_documents.get(document.key) != document
     ]
-    new_findings = findings_of(
+    new_findings = resource_findings(
         list(merged.values()),
         world.created,
         changed_documents=changed_documents,
@@ -132,6 +133,7 @@ def prepare(
     new_findings += [*active.errors, *active.findings, *_leftover_record_warnings(world, keys_to_delete)]
     new_findings += check_running_processes(world, documents)
     new_findings += [] if is_restore else check_restrictions(world, new_world)
+    new_findings += check_gateway_config(world, documents, keys_to_delete, is_restore=is_restore)
     new_findings += check_secret_owners(world, documents, is_restore=is_restore)
     errors = [str(finding) for finding in new_findings if finding.severity is Severity.ERROR]
     errors += [
@@ -146,7 +148,7 @@ def prepare(
     ]
     old_findings = set[str]()
     if errors:
-        old = findings_of(list(current_documents.values()), world.created, changed_documents=())
+        old = resource_findings(list(current_documents.values()), world.created, changed_documents=())
         old_findings.update(map(str, old))
     return ResourceChangePreview(
         documents=documents,

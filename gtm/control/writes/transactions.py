@@ -21,6 +21,7 @@ from gtm.control.writes.bulk import PreCommitConflictCheck, audited_names, write
 from gtm.control.writes.change_records import content_digest, describe_reach
 from gtm.control.writes.check_secrets import check_secret_owners
 from gtm.control.writes.encoding import encode_change
+from gtm.control.writes.gateway_check import blame_deletions, deletion_errors
 from gtm.control.writes.name_removals import as_stored, edit_digest, find_name_removal
 from gtm.control.writes.running_processes import check_running_processes
 from gtm.control.writes.undone_versions import check_undone_versions
@@ -113,7 +114,19 @@ async def delete_documents(
     deletable = validate_deletion_keys(world, keys_to_delete)
     if replacements:
         raise_unless_forced(await check_undone_versions(store, world, replacements), actor)
+    else:
+        await asyncio.to_thread(_guard_gateway_config, world, deletable, actor)
     return await change_documents(store, world, replacements, deletable, actor, "delete")
+
+
+def _guard_gateway_config(world: World, keys_to_delete: Sequence[DocumentKey], actor: Actor) -> None:
+    """Raise GuardRefused if a deletion adds errors. `prepare` checks the changes that also write."""
+    errors = deletion_errors(world, keys_to_delete)
+    try:
+        raise_unless_forced(errors, actor)
+    except GuardRefused as error:
+        error.by_resource = blame_deletions(world, keys_to_delete, errors)
+        raise
 
 
 def validate_deletion_keys(world: World, keys_to_delete: Sequence[DocumentKey]) -> list[DocumentKey]:

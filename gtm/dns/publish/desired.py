@@ -283,7 +283,7 @@ def is_down(spec: DnsPublicationSpec, inputs: PublicationInputs, service: str) -
         reasons |= {
             entry.because.reason for entry in entries if not spec.clusters or entry.cluster in spec.clusters
         }
-    if reasons & {Reason.FORCED_DOWN, Reason.DRAINED, Reason.PASSIVE, Reason.SWITCHOVER}:
+    if reasons & {Reason.FORCED_DOWN, Reason.DRAINED, Reason.PASSIVE, Reason.SWITCHOVER, Reason.PLAN_FAILED}:
         return True
     return bool(reasons & _FAILURES) and not inputs.services.get(service, DEFAULT_SERVICE_DNS).fails_open
 
