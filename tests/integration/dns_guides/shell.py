@@ -39,8 +39,12 @@ def needs(*programs):
 
 
 class Guide:
-    def __init__(self, name):
-        self.text = (ROOT / "docs" / "guides" / f"{name}.md").read_text(encoding="utf-8")
+    def __init__(self, page, section=None):
+        """Read a whole page, or only the part below the second-level heading `section`."""
+        self.text = (ROOT / page).read_text(encoding="utf-8")
+        if section:
+            _, below = self.text.split(f"\n## {section}\n")
+            self.text = below.partition("\n## ")[0]
         blocks = re.findall(r"^ *```\w*\n(.*?)^ *```", self.text, re.DOTALL | re.MULTILINE)
         self._blocks = [textwrap.dedent(block) for block in blocks]
 

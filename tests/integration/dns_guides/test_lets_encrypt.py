@@ -27,7 +27,7 @@ pytestmark = needs(
     "pebble", f"{UNPACKED}/bin/certbot", "openssl", "dig", "named", "nsd", "unbound", "ldns-signzone"
 )
 
-GUIDE, DNSSEC = Guide("lets-encrypt"), Guide("dnssec")
+GUIDE, DNSSEC = Guide("docs/guides/lets-encrypt.md"), Guide("docs/guides/dnssec.md")
 ZONE = (
     DELEGATION.block("kind: DnsZone")
     + textwrap.indent(GUIDE.block("type: NS"), "    ")

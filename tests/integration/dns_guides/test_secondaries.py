@@ -12,7 +12,7 @@ from tests.integration.dns_guides.shell import Guide, needs
 
 pytestmark = needs("dig", "tsig-keygen", "named", "knotd", "nsd")
 
-GUIDE = Guide("secondaries")
+GUIDE = Guide("docs/guides/secondaries.md")
 ZONE = GUIDE.block("origin: example.com")
 
 
@@ -39,7 +39,10 @@ async def test_each_server_transfers_the_zone_and_follows_a_change(shell):
         await shell.until_output(transfer.replace("example.com", "catalog.example"), r"PTR\s+example\.com\.$")
 
 
-@pytest.mark.parametrize(("page", "setting"), [("secondaries", "tsig_key_files:"), ("dnssec", "{keys:")])
+@pytest.mark.parametrize(
+    ("page", "setting"),
+    [("docs/guides/secondaries.md", "tsig_key_files:"), ("docs/guides/dnssec.md", "{keys:")],
+)
 def test_the_variable_for_systemd_equals_the_setting(tmp_path, page, setting):
     guide, file = Guide(page), tmp_path / "settings.yaml"
     file.write_text(guide.block(setting))
