@@ -63,7 +63,8 @@ async def test_a_mass_removal_waits_and_another_owner_keeps_its_name(zone):
     target = open_target(publication(zone, adopt=True))
     await publish(target, routing(*"abcde", eu=100))
     proposal = await publish(target, routing("a", "test", us=100))
-    assert (len(proposal.held), zone.values("a"), zone.values("b")) == (4, [US], [EU, EU_2])
+    assert (len(proposal.held), zone.values("a"), zone.values("c")) == (4, [US], [EU, EU_2])
+    assert zone.values("b") == [US], "its service still exists, so the held name follows it"
     assert "belongs to owner staging" in proposal.foreign[0]
     await publish(target, routing("a", us=100), allow_mass_deletion=True)
     assert (zone.values("b"), zone.values("test")) == ([], [US])
