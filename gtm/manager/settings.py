@@ -377,7 +377,7 @@ class StandaloneApiSettings(SettingsPart):
 
 
 class PeerSettings(SettingsPart):
-    """The other `gtm up` nodes of the same zones (docs/getting-started/dns-failover.md)."""
+    """The other `gtm up` nodes of the same zones (docs/dns/name-servers.md)."""
 
     nodes: tuple[DialAddress, ...] = Field(min_length=1, max_length=16)
     """Each node's `host` or `host:port`. The default port is 5379. The list may include this node."""

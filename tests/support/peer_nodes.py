@@ -12,7 +12,7 @@ from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from tests.integration.dns_guides.shell import Guide
 from tests.support.drill_sites import HOST, NAME_SERVERS, SITES, Sites, manifest, resolver
 
-GUIDE = Guide("docs/getting-started/dns-failover.md")
+GUIDE = Guide("docs/dns/name-servers.md", "Add a second name server")
 API_PORTS = {"ns1": 8480, "ns2": 8481}
 _CUT = "pref 10 ipproto tcp dport 5379 blackhole"
 

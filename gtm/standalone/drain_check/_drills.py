@@ -154,6 +154,6 @@ def _rejection(servers: Sequence[NameServer], sites: Sequence[str], peers: Seque
             f"  peers: {{nodes: [{nodes}], secret_file: peers.secret}}",
             "Run `openssl rand -hex 32 > peers.secret` once, copy that file to each node, and restart them.",
             "If it is a secondary, add it to the DnsZone's `transfer.notify`.",
-            "See docs/getting-started/dns-failover.md.",
+            "See docs/dns/name-servers.md.",
         )
     )

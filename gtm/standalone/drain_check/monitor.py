@@ -123,7 +123,7 @@ class DrainMonitor:
             sampler, checks = _Sampler(server, clients), []
             advice = (
                 f"Run `{command}` on that server, or make it a peer: "
-                "see docs/getting-started/dns-failover.md."
+                "see docs/dns/name-servers.md."
             )
             if any(peer.runs(server) for peer in self._get_peers()):
                 advice = f"Run `{command}` again on this node, which sends it to that peer."

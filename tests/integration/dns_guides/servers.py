@@ -5,7 +5,7 @@ from contextlib import asynccontextmanager
 
 from tests.integration.dns_guides.shell import RESOLVER, Guide
 
-DELEGATION = Guide("docs/guides/delegation.md")
+DELEGATION = Guide("docs/dns/zones.md", "Delegate a zone")
 EU, US, SECONDARY, PARENT = "192.0.2.53", "198.51.100.53", "192.0.2.7", "192.0.2.2"
 SERVICE = """\
 ---

@@ -12,7 +12,7 @@ from tests.integration.dns_guides.shell import Guide, needs
 
 pytestmark = needs("dig", "tsig-keygen", "named", "knotd", "nsd")
 
-GUIDE = Guide("docs/guides/secondaries.md")
+GUIDE = Guide("docs/dns/name-servers.md", "Set up a secondary")
 ZONE = GUIDE.block("origin: example.com")
 
 

@@ -10,7 +10,7 @@ from tests.integration.dns_guides.shell import Guide, needs
 
 pytestmark = needs("dig")
 
-GUIDE = Guide("docs/guides/split-horizon.md")
+GUIDE = Guide("docs/dns/answers.md", "Give inside and outside clients different answers")
 # A stall of the test's web servers must not fail a check.
 MANIFEST = GUIDE.block("kind: ClientMap").replace("interval: 2s", "interval: 200ms, timeout: 45s")
 PRIVATE, PUBLIC = "10.0.0.10", "203.0.113.10"

@@ -214,7 +214,7 @@ def test_a_ksk_rollover_waits_for_the_parents_ds_however_long_it_takes(
 
 
 def test_the_dnssec_guide_lists_every_rollover_stage() -> None:
-    text = (ROOT / "docs" / "guides" / "dnssec.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/dns/dnssec.md").read_text(encoding="utf-8")
     for row in STAGES.values():
         assert f"| {row.exit_condition} | {row.effect} |" in text
 
