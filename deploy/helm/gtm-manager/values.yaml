@@ -170,7 +170,7 @@ dns:
   # -- Extra volumes, in pod spec format, for files that `settings` refers to.
   volumes: []
   volumeMounts: []
-  # -- Secret with DNSSEC signing keys (docs/guides/dnssec.md). If empty, zones are unsigned.
+  # -- Secret with DNSSEC signing keys (docs/dns/dnssec.md). If empty, zones are unsigned.
   dnssecKeys: ""
   # -- Delegated zones, for example `[shop.example.com]`. The install notes print their NS and glue records.
   zones: []
@@ -204,7 +204,7 @@ documents:
   selector: gtm.internal/export=true
 
 dnsEndpoints:
-  # -- Namespaces in which managers may write DNSEndpoint objects for external-dns (docs/guides/publish-external-dns.md).
+  # -- Namespaces in which managers may write DNSEndpoint objects for external-dns (docs/dns/publish.md).
   namespaces: []
 
 networkPolicy:

@@ -36,7 +36,7 @@ _INTERVAL_S = 2.0
 _ANSWERED_INTERVAL_S = 5.0
 _SETTLED_INTERVAL_S = 30.0
 _PROBLEMS = ("answers", "unknown")
-_SECONDARY_ADVICE = "It is a secondary, so check its zone transfers: see docs/guides/secondaries.md."
+_SECONDARY_ADVICE = "It is a secondary, so check its zone transfers: see docs/dns/name-servers.md."
 
 
 class _Result(NamedTuple):

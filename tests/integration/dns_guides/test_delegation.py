@@ -6,7 +6,7 @@ from tests.integration.dns_guides.shell import Guide, needs
 
 pytestmark = needs("dig", "nsd", "unbound", "ldns-signzone")
 
-DNSSEC = Guide("docs/guides/dnssec.md")
+DNSSEC = Guide("docs/dns/dnssec.md")
 ZONE, NS_RECORDS = DELEGATION.block("kind: DnsZone"), DELEGATION.block("IN  NS")
 SITES = {"eu": EU, "us": US}
 WEB = SERVICE % ("shop.example.com", "203.0.113.10")

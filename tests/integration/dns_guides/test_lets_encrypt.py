@@ -27,7 +27,7 @@ pytestmark = needs(
     "pebble", f"{UNPACKED}/bin/certbot", "openssl", "dig", "named", "nsd", "unbound", "ldns-signzone"
 )
 
-GUIDE, DNSSEC = Guide("docs/guides/lets-encrypt.md"), Guide("docs/guides/dnssec.md")
+GUIDE, DNSSEC = Guide("docs/dns/lets-encrypt.md"), Guide("docs/dns/dnssec.md")
 ZONE = (
     DELEGATION.block("kind: DnsZone")
     + textwrap.indent(GUIDE.block("type: NS"), "    ")

@@ -41,7 +41,7 @@ async def test_each_server_transfers_the_zone_and_follows_a_change(shell):
 
 @pytest.mark.parametrize(
     ("page", "setting"),
-    [("docs/guides/secondaries.md", "tsig_key_files:"), ("docs/guides/dnssec.md", "{keys:")],
+    [("docs/dns/name-servers.md", "tsig_key_files:"), ("docs/dns/dnssec.md", "{keys:")],
 )
 def test_the_variable_for_systemd_equals_the_setting(tmp_path, page, setting):
     guide, file = Guide(page), tmp_path / "settings.yaml"

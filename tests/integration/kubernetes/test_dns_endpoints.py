@@ -265,7 +265,7 @@ async def test_a_rotated_token_is_used(cluster, kubeconfig, tmp_path):
 
 
 async def test_the_documented_command_prunes_and_the_api_takes_over(cluster, kubeconfig, tmp_path):
-    guide = (ROOT / "docs/guides/publish-external-dns.md").read_text()
+    guide = (ROOT / "docs/dns/publish.md").read_text()
     (command,) = re.findall(r"^kubectl (apply .*)$", guide, re.M)
     arguments = shlex.split(command.replace("/srv/dns-endpoints", str(tmp_path)))
     for services in (["web", "api"], ["web"]):
