@@ -61,7 +61,7 @@ def test_every_metric_of_requests_at_gateways_is_documented_and_no_other() -> No
 
 
 def test_every_field_of_access_logs_is_documented() -> None:
-    text = (ROOT / "docs" / "reference" / "traffic-policy.md").read_text(encoding="utf-8")
+    text = (ROOT / "docs/gateways/telemetry.md").read_text(encoding="utf-8")
     assert {
         name for side in ListenerName for name in default_log_fields(side) if f"`{name}`" not in text
     } == set()

@@ -28,7 +28,7 @@ from tests.support.waiting import until, until_answered
 
 pytestmark = [pytest.mark.integration, pytest.mark.faults, pytest.mark.asyncio(loop_scope="module")]
 
-GUIDE = Path(__file__).parents[3] / "docs" / "guides" / "federation.md"
+GUIDE = Path(__file__).parents[3] / "docs/gateways/federation.md"
 ORDERS = "orders.shop.acme.global"
 OWN = "orders.shop.global"
 

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The manifests in the traffic policy guides pass `gtm analyze`."""
+"""The manifests in the gateway guides pass `gtm analyze`."""
 
 import re
 
@@ -17,7 +17,8 @@ spec: {hosts: [web.shop.example.com], ports: [{name: http, port: 80}]}
 """
 EXAMPLES = [
     pytest.param(text, id=page.stem)
-    for page in sorted((ROOT / "docs/traffic-policy").glob("*.md"))
+    for page in sorted((ROOT / "docs/gateways").glob("*.md"))
+    if page.stem != "federation"  # Its bundle is a placeholder, which test_federation_guide.py fills in.
     for text in re.findall(r"```yaml\n(apiVersion.*?)```", page.read_text(encoding="utf-8"), re.DOTALL)
 ]
 
