@@ -46,7 +46,7 @@ class InjectionSettings(SettingsPart):
 
 
 class SidecarSettings(SettingsPart):
-    """Serves configuration and certificates to sidecars. See docs/guides/sidecars.md."""
+    """Serves configuration and certificates to sidecars. See docs/gateways/sidecars.md."""
 
     listen: ListenAddress
     """Address of the xDS listener for sidecars. It uses TLS, and every sidecar must present a token."""

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# A workload with a gtm sidecar. docs/guides/sidecars.md creates the ConfigMap payments-sidecar.
+# A workload with a gtm sidecar. docs/gateways/sidecars.md creates the ConfigMap payments-sidecar.
 # The sidecar is a native sidecar container, which needs Kubernetes 1.29 or later.
 apiVersion: v1
 kind: ServiceAccount

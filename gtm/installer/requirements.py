@@ -94,7 +94,7 @@ def sidecar_ca_errors(manifests: Sequence[Manifest], existing_secret_names: Coll
             if volume["name"] == "sidecars-ca" and name and name not in existing_secret_names:
                 yield (
                     f"the Secret {name} (agent.sidecarsCaSecret) is missing, so the agent would not start. "
-                    "Create it in the fleet's namespace (see docs/guides/sidecars.md)."
+                    "Create it in the fleet's namespace (see docs/gateways/sidecars.md)."
                 )
 
 

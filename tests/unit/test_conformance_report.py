@@ -53,4 +53,4 @@ def test_a_failed_skipped_or_empty_run_claims_no_support(report):
 
 def test_the_manual_shows_the_recorded_report():
     report = yaml.safe_load((ROOT / "tests/kind/conformance/mesh-report.yaml").read_text())
-    assert support_table([report]) in (ROOT / "docs/traffic-policy/gateway-api.md").read_text()
+    assert support_table([report]) in (ROOT / "docs/gateways/routes.md").read_text()

@@ -50,7 +50,7 @@ agent:
   callersPort: 0
   # -- Port of Service `<release>-agent` where sidecars get their configuration and certificates. 0 disables it.
   sidecarsPort: 0
-  # -- Secret with the CA that signs the sidecars' certificates (docs/guides/sidecars.md). Required with `sidecarsPort`.
+  # -- Secret with the CA that signs the sidecars' certificates (docs/gateways/sidecars.md). Required with `sidecarsPort`.
   sidecarsCaSecret: ""
   # -- Extra settings for agent.yaml, which override the chart's settings (docs/reference/settings/agent.md).
   settings: {}
@@ -213,7 +213,7 @@ serviceMonitor:
   labels: {}
 
 injection:
-  # -- Add the sidecar to pods whose namespace or own labels have `gtm.internal/inject: enabled` (docs/guides/sidecars.md).
+  # -- Add the sidecar to pods whose namespace or own labels have `gtm.internal/inject: enabled` (docs/gateways/sidecars.md).
   # Needs `agent.sidecarsPort` and Kubernetes 1.29 or later.
   enabled: false
   # -- Must be `Fail`: while all agents are down, the API server rejects such pods, and their controllers retry.

@@ -61,7 +61,7 @@ async def publish_sidecar_bundles(
         desired["spec"]["enforce"] = False
         progress(
             "warning: WorkloadIdentity default does not set `enforce`, because the existing policies could "
-            "reject callers without a sidecar. See docs/traffic-policy/workload-identity.md."
+            "reject callers without a sidecar. See docs/gateways/access.md."
         )
     await api.post("documents", {"text": yaml.safe_dump(desired), "reason": "update the sidecars' CAs"})
     return True

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Two owners, each with a whole fleet, follow docs/guides/federation.md. Only the addresses differ."""
+"""Two owners, each with a whole fleet, follow docs/gateways/federation.md. Only the addresses differ."""
 
 import asyncio
 import re

@@ -274,7 +274,7 @@ zz-{{ .Release.Namespace }}-{{ .Release.Name }}-injection
 {{- end -}}
 {{- if ($values.injection).enabled -}}
   {{- if not $values.agent.sidecarsPort -}}
-    {{- fail "injection.enabled needs agent.sidecarsPort and agent.sidecarsCaSecret: see docs/guides/sidecars.md" -}}
+    {{- fail "injection.enabled needs agent.sidecarsPort and agent.sidecarsCaSecret: see docs/gateways/sidecars.md" -}}
   {{- end -}}
   {{- $_ := set $settings.sidecars "injection" (dict
     "listen" (printf "%s:9443" $values.listenAddress)

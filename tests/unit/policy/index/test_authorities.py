@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The authorities that docs/traffic-policy/routing.md tells callers to send."""
+"""The authorities that docs/gateways/routes.md tells callers to send."""
 
 import pytest
 
