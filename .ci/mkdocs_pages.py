@@ -15,7 +15,7 @@ LINK = re.compile(r"\]\(([^)#\s:]+)[)#]")
 SECTIONS = {
     "Getting started": "docs/getting-started",
     "Guides": "docs/guides",
-    "Traffic policy": "docs/traffic-policy",
+    "Gateways": "docs/gateways",
     "Concepts": "docs/concepts",
     "Operations": "docs/operations",
     "Reference": "docs/reference",

@@ -5,7 +5,7 @@ import re
 from fnmatch import fnmatch
 from pathlib import Path
 
-_PAGE = Path(__file__).parents[2] / "docs" / "reference" / "gateways.md"
+_PAGE = Path(__file__).parents[2] / "docs/gateways/listeners.md"
 _SECTION = _PAGE.read_text().partition("## Differences from a direct call")[2].partition("\n## ")[0]
 
 

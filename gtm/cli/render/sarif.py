@@ -57,7 +57,7 @@ def _rule(rule_id: str, text: str) -> dict[str, object]:
         "id": rule_id,
         "shortDescription": {"text": rule_id.replace("-", " ")},
         "fullDescription": {"text": description},
-        "help": {"text": f"{description} See docs/traffic-policy/ and docs/reference/documents.md."},
+        "help": {"text": f"{description} See docs/gateways/ and docs/reference/documents.md."},
     }
 
 

@@ -19,7 +19,7 @@ pytestmark = [
     needs("kube-apiserver", "kubectl", "helm"),
 ]
 
-GUIDE = CHARTS.parents[1] / "docs" / "traffic-policy" / "ports.md"
+GUIDE = CHARTS.parents[1] / "docs/gateways/ports.md"
 
 
 def peers_of(policy: Tree, port: int) -> list[object]:
