@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-# The agent of cluster `eu` with one gateway on the same machine. For HTTPS, see docs/guides/public-tls.md.
+# The agent of cluster `eu` with one gateway on the same machine. For HTTPS, see docs/gateways/listeners.md.
 cluster: eu
 etcd:
   endpoints: [etcd-1.example.com:2379, etcd-2.example.com:2379, etcd-3.example.com:2379]

@@ -1,4 +1,4 @@
-# Logs the x-tenant header of each request to shop/web. See docs/traffic-policy/wasm-plugins.md.
+# Logs the x-tenant header of each request to shop/web. See docs/gateways/extend.md.
 apiVersion: extensions.istio.io/v1alpha1
 kind: WasmPlugin
 metadata: {namespace: shop, name: record-header}

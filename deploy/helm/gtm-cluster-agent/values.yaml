@@ -127,7 +127,7 @@ gateway:
     # -- Public listener, for clients that DNS routes to this cluster. 0 disables it.
     public: 443
   # -- Gateway ports of TCP services to add to Service `<release>-egress`, for example `[{port: 5432}]`. `public: true` also adds
-  # the port to the load balancer. `from` lists the only NetworkPolicy peers that may connect (docs/traffic-policy/ports.md).
+  # the port to the load balancer. `from` lists the only NetworkPolicy peers that may connect (docs/gateways/ports.md).
   tcpPorts: []
   # -- Secret with tls.crt and tls.key for the public listener. If empty, the listener serves plain HTTP.
   publicSecret: ""
