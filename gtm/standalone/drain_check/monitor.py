@@ -121,10 +121,7 @@ class DrainMonitor:
 
         async def check_server(server: NameServer) -> list[NameServerCheck]:
             sampler, checks = _Sampler(server, clients), []
-            advice = (
-                f"Run `{command}` on that server, or make it a peer: "
-                "see docs/dns/name-servers.md."
-            )
+            advice = f"Run `{command}` on that server, or make it a peer: see docs/dns/name-servers.md."
             if any(peer.runs(server) for peer in self._get_peers()):
                 advice = f"Run `{command}` again on this node, which sends it to that peer."
             elif zone.transfer:
