@@ -247,7 +247,7 @@ def _host_lines(world: World, inputs: ServiceInputs, service_plan: ServicePlan) 
     texts = [
         f"DNS does not serve {host}: it {unserved[host]}" for host in service_plan.hosts if host in unserved
     ]
-    if served := [host for host in service_plan.hosts if host not in unserved]:
+    if served := tuple(host for host in service_plan.hosts if host not in unserved):
         note = "" if inputs.spec.hosts else ", taken from the clusters' own ingress controllers"
         texts.insert(0, f"served as {_join_names(served)}{note}")
     return [ExplanationLine(step="hosts", subject=str(inputs.key), text=text) for text in texts]

@@ -249,7 +249,7 @@ def _diff_name(
             history=history,
             is_adopted=_is_adopted(claim, adopt_existing) or bool(existing.keys() - owned_rrsets.keys())
             if adopt_existing
-            else claim and claim.is_adopted,
+            else (claim.is_adopted if claim else None),
         ),
         old_rrsets={**owned_rrsets, **existing},
         new_rrsets=desired.rrsets,

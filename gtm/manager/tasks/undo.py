@@ -117,6 +117,7 @@ async def _undo(manager: Manager, record: int, step: UndoStep, guard: _Guard) ->
 
 async def _harm_of(manager: Manager, prepared: PreparedRollback) -> str:
     """Return why the undo itself could fail clients, or "" if its preview shows no such loss."""
+    losses: Sequence[str] = ()
     with log_and_suppress("preview_failed") as outcome:
         losses = await asyncio.to_thread(
             losses_in_use,
@@ -127,12 +128,9 @@ async def _harm_of(manager: Manager, prepared: PreparedRollback) -> str:
             manager.plan,
             quorum_facts_of(manager).observes_by_default,
         )
-        return (
-            f"the undo would remove something that clients may use ({'; '.join(losses[:3])})"
-            if losses
-            else ""
-        )
-    return f"the preview of the undo failed ({outcome.error})"
+    if outcome.error:
+        return f"the preview of the undo failed ({outcome.error})"
+    return f"the undo would remove something that clients may use ({'; '.join(losses[:3])})" if losses else ""
 
 
 def _actor(manager: Manager, step: UndoStep) -> transactions.Actor:

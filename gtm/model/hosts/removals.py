@@ -95,7 +95,8 @@ def _may_remove_names(world: World, key: DocumentKey, new: Document | None) -> b
             # Its hosts replace those that the clusters report for its name.
             return bool(hosts or new.spec.mode == "observe") and (
                 new.service in world.services
-                or any(each.spec.service_per_host for each in (*world.dns_zones(), *world.dns_publications()))
+                or any(zone.spec.service_per_host for zone in world.dns_zones())
+                or any(publication.spec.service_per_host for publication in world.dns_publications())
             )
         keeps_hosts = hosts.issuperset(old.spec.hosts) and bool(hosts) == bool(old.spec.hosts)
         return not keeps_hosts or new.spec.mode == "observe" != old.spec.mode
