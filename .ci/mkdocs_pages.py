@@ -13,7 +13,8 @@ from mkdocs.structure.files import File, Files
 ROOT = Path(__file__).resolve().parents[1]
 LINK = re.compile(r"\]\(([^)#\s:]+)[)#]")
 SECTIONS = {
-    "Getting started": "docs/getting-started",
+    "Start": "docs/start",
+    "DNS": "docs/dns",
     "Guides": "docs/guides",
     "Gateways": "docs/gateways",
     "Concepts": "docs/concepts",

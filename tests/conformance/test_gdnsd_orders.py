@@ -7,7 +7,6 @@ import random
 import re
 from contextlib import AsyncExitStack
 from functools import partial
-from pathlib import Path
 
 import dns.asyncquery
 import dns.edns
@@ -15,6 +14,7 @@ import dns.message
 import pytest
 
 from tests.conformance.peers import gdnsd, installed
+from tests.integration.dns_guides.shell import Guide
 from tests.support.checked_servers import OK, Site
 from tests.support.effort import tries
 from tests.support.ports import free_port
@@ -23,7 +23,7 @@ from tests.support.waiting import until_answered
 
 pytestmark = [pytest.mark.integration, pytest.mark.skipif(not installed("gdnsd"), reason="needs gdnsd")]
 
-GUIDE = Path(__file__).parents[2] / "docs/guides/from-gdnsd-or-f5.md"
+GUIDE = Guide("docs/start/migrate.md", "From gdnsd or F5")
 ZONE_HEAD = "@ 300 IN SOA ns1 hostmaster 1 7200 1800 259200 30\n@ 300 NS ns1\nns1 300 A 127.0.0.1\n"
 UNAVAILABLE = OK.replace(b"200 OK", b"503 Service Unavailable")
 SITES = ("ams", "bom", "dfw", "fra", "gru", "jnb", "lab", "lon", "nyc", "sfo", "sin", "syd")
@@ -161,7 +161,7 @@ async def test_generated_orders_and_failures_give_the_answers_of_gdnsd(tmp_path)
 
 async def test_the_guides_example_gives_the_answers_of_its_gdnsd_configuration(tmp_path):
     port, up = free_port(), Standalone(tmp_path)
-    guide = GUIDE.read_text().replace("192.0.2.", "127.0.42.").replace("8080", str(port))
+    guide = GUIDE.text.replace("192.0.2.", "127.0.42.").replace("8080", str(port))
     config, manifest = (re.search(f"```{kind}\n(.*?)```", guide, re.DOTALL)[1] for kind in ("text", "yaml"))
     record = re.search("`(www 30 DYNA .*?)`", guide)[1]
     addresses = dict(re.findall(r"(\w+) => (127\.0\.42\.\d)", config))

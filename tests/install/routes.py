@@ -22,12 +22,12 @@ def directory(installation):
     installation.pip_install(".")
 
 
-def _run_documented(installation, page, line_start):
+def _run_documented(installation, line_start):
     """Run the pip commands in one line of the manual, in a clone of the last commit."""
     clone = installation.directory / "clone"
     if not clone.exists():
         subprocess.run(["git", "clone", "--quiet", ROOT, clone], check=True)
-    lines = (ROOT / "docs/operations" / page).read_text().splitlines()
+    lines = (ROOT / "docs/start/vms.md").read_text().splitlines()
     (line,) = [line for line in lines if line.startswith(line_start)]
     pip = shlex.join([sys.executable, "-m", "pip", "--quiet", "--python", str(installation.bin / "python")])
     for arguments in re.findall(r"`pip ([^`]+)`", line):
@@ -36,12 +36,12 @@ def _run_documented(installation, page, line_start):
 
 
 def wheel(installation):
-    _run_documented(installation, "install.md", "| Wheels")
+    _run_documented(installation, "| Wheels")
     installation.run("gtm-agent", "--help")
 
 
 def git(installation):
-    _run_documented(installation, "install.md", "| A git URL")
+    _run_documented(installation, "| A git URL")
     installation.run("gtm-agent", "--help")
 
 

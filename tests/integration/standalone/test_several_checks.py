@@ -4,7 +4,6 @@
 import re
 import ssl
 from contextlib import AsyncExitStack
-from pathlib import Path
 
 import dns.asyncquery
 import dns.edns
@@ -12,6 +11,7 @@ import dns.message
 import pytest
 import yaml
 
+from tests.integration.dns_guides.shell import Guide
 from tests.support.checked_servers import OK, Ca, Site, server_context
 from tests.support.ports import free_port
 from tests.support.standalone import Standalone, zone
@@ -21,7 +21,7 @@ pytestmark = pytest.mark.integration
 
 FRA, NYC, DATABASE, FORBIDDEN = "127.0.43.1", "127.0.43.2", "127.0.43.3", "127.0.44.1"
 UNAVAILABLE = OK.replace(b"200 OK", b"503 Service Unavailable")
-GUIDE = Path(__file__).parents[3] / "docs/guides/from-gdnsd-or-f5.md"
+GUIDE = Guide("docs/start/migrate.md", "From gdnsd or F5")
 FLAGS = ("--allow-network", "127.0.43.0/24")
 SERVICE = """\
 apiVersion: gtm.internal/v1alpha1
@@ -112,7 +112,7 @@ async def test_each_check_counts_and_keeps_its_state_across_restarts(tmp_path):
 
 async def test_the_example_of_the_migration_guide(tmp_path):
     up, ca, ports = Standalone(tmp_path), Ca(tmp_path), {old: free_port() for old in ("8080", "5432", "8443")}
-    guide = re.sub("8080|5432|8443", lambda match: str(ports[match[0]]), GUIDE.read_text())
+    guide = re.sub("8080|5432|8443", lambda match: str(ports[match[0]]), GUIDE.text)
     # A slow machine must not fail a check.
     guide = guide.replace("192.0.2.", "127.0.43.").replace("timeout: 1s", "timeout: 10m")
     manifest, fields = re.findall("```yaml\n(.*?)```", guide, re.DOTALL)
