@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # SPDX-License-Identifier: Apache-2.0
 # Installs gtm and a demo application in three clusters: eu, us and ap. It writes a fleet file and runs
-# `gtm fleet apply`. For your own fleet, use that command directly (docs/getting-started/kubernetes.md).
+# `gtm fleet apply`. For your own fleet, use that command directly (docs/start/kubernetes.md).
 #
 #   install.sh --kubeconfig EU US AP [--only-services] [--no-wait] [--manager-set KEY=VALUE,…] [--agent-set KEY=VALUE,…]
 #

@@ -143,7 +143,7 @@ class GatewaySettings(SettingsPart):
     """Maximum bandwidth for that traffic. It applies to services that set `kilobytesPerRequest`."""
     external: bool = False
     """Whether another system, such as Istio or Envoy Gateway, runs and configures the gateway. gtm routes to
-    it while it is healthy and sends it no configuration. See docs/guides/external-gateways.md.
+    it while it is healthy and sends it no configuration. See docs/start/your-ingress.md.
     """
     connect_only: bool = False
     """Use a TCP health check, for a gateway that cannot serve `/.gtm/ready`. Requires `external`, and

@@ -17,7 +17,7 @@ from gtm.routing.single_active.commands import run_command
 
 CHECKING_SITES = "gtm is checking the sites. The status shows the next step in a few seconds."
 _RUNBOOK = "docs/operations/etcd-outage.md"
-_REMOVAL_STEPS = "docs/getting-started/kubernetes.md#remove-a-cluster"
+_REMOVAL_STEPS = "docs/start/kubernetes.md#remove-a-cluster"
 
 
 def member_incidents(facts: LocalProcessHealth) -> Iterator[Incident]:

@@ -31,7 +31,7 @@ def has_foreign_release(state: ClusterInstallState) -> bool:
 def check_forgotten(forgotten_clusters: Collection[str], known_clusters: Collection[str]) -> None:
     """Raise ConfigError for a name that the fleet neither has nor had."""
     if unknown := sorted(set(forgotten_clusters).difference(known_clusters)):
-        fix = 'If the installer did not add it, see "Remove a cluster" in docs/getting-started/kubernetes.md.'
+        fix = 'If the installer did not add it, see "Remove a cluster" in docs/start/kubernetes.md.'
         raise ConfigError(
             [f"--forget {name}: the fleet has no record of this cluster. {fix}" for name in unknown]
         )

@@ -15,7 +15,7 @@ import pytest
 from tests.architecture.tree import ROOT
 from tests.support.envoy import get_envoy_path
 
-GUIDE = (ROOT / "docs/operations/install.md").read_text(encoding="utf-8")
+GUIDE = (ROOT / "docs/start/by-hand.md").read_text(encoding="utf-8")
 INSTALL, *STEPS = re.findall(r"```sh\n(.*?)```", GUIDE, re.DOTALL)
 (EXPECTED,) = re.findall(r"```text\n(.*?)```", GUIDE, re.DOTALL)
 

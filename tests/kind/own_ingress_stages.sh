@@ -3,7 +3,7 @@
 # The stages that follow the tutorial "Keep your ingress", with Traefik in each cluster and a load balancer outside it.
 # `own-ingress` runs them all. It creates its clusters, and deletes them.
 
-ingress_page=$root/docs/getting-started/keep-your-ingress.md
+ingress_page=$root/docs/start/your-ingress.md
 ingress_files=$root/tests/kind/own_ingress
 ingress_work=$work/own-ingress
 ingress_host=shop.apps.example.com

@@ -12,7 +12,7 @@ from gtm.model.ids import ServiceKey
 from gtm.store import codec, keys
 from tests.simulation.ingress_fleet import IngressFleet
 
-PAGE = (Path(__file__).parents[2] / "docs/getting-started/keep-your-ingress.md").read_text()
+PAGE = (Path(__file__).parents[2] / "docs/start/your-ingress.md").read_text()
 HOST, SERVICE = "shop.apps.example.com", "shop/shop-apps-example-com"
 
 

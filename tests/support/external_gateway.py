@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An Envoy with static configuration that meets the requirements of docs/guides/external-gateways.md."""
+"""An Envoy with static configuration that meets the requirements of docs/start/your-ingress.md."""
 
 import json
 from pathlib import Path

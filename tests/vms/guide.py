@@ -12,7 +12,7 @@ from pathlib import Path
 
 from tests.support.waiting import until_answered
 
-TEXT = (Path(__file__).parents[2] / "docs/guides/two-sites-on-vms.md").read_text()
+TEXT = (Path(__file__).parents[2] / "docs/start/vms.md").read_text()
 BLOCKS = {
     section.partition("\n")[0]: re.findall(r"```sh\n# On (.*?)\n(.*?)```", section, re.DOTALL)
     for section in TEXT.split("\n## ")[1:]

@@ -60,7 +60,7 @@ def _route_between_pods():
 
 class Team:
     def __init__(self, directory, etcd, session, tasks):
-        self.guide, self.client = Guide("docs/guides/git.md"), Client(session)
+        self.guide, self.client = Guide("docs/start/git.md"), Client(session)
         self.repository, self.remote = directory / "repository", directory / "remote.git"
         self.clusters, self.controllers, self.public_names = {}, {}, {}
         self._directory, self._etcd, self._session, self._tasks = directory, etcd, session, tasks

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Follows docs/guides/git.md, with the charts' pods running in two clusters and a client that follows DNS.
+"""Follows docs/start/git.md, with the charts' pods running in two clusters and a client that follows DNS.
 
 After a failure, the test's directory has the repository, `shell.log`, and the log of each pod.
 """
