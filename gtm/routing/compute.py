@@ -24,7 +24,7 @@ from gtm.model.override import Override, is_address_or_host_name
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.world import World
 from gtm.policy.costs.cost_matrix import CostChanges
-from gtm.routing._equivalent_services import find_equivalents
+from gtm.routing._equivalent_services import Fingerprints, ServiceTraits, find_equivalents
 from gtm.routing.eligibility import CandidateClusters, build_candidates
 from gtm.routing.failed_plans import fallback_plan
 from gtm.routing.host_claims import HostClaimIndex, index_host_claims
@@ -33,7 +33,7 @@ from gtm.routing.inputs.cluster_limits import ClusterCeilingKey, exceeds_any_cei
 from gtm.routing.inputs.dead_addresses import awaits_votes
 from gtm.routing.inputs.demand import changed_services, next_demand_expiry
 from gtm.routing.inputs.fleet import FleetInputs, changed_clusters, changed_overrides, fleet_inputs_of
-from gtm.routing.inputs.service import ServiceInputs
+from gtm.routing.inputs.service import ServiceInputs, reported_hosts
 from gtm.routing.ledger_updates import is_outdated, orphan_writes, same_write_for, service_write
 from gtm.routing.optimizer.problem import FlowsUnderCeilings
 from gtm.routing.optimizer.shared_limits import solve_under_ceilings
@@ -92,6 +92,7 @@ class PlanCache:
     deferred_services: Sequence[ServiceKey] = ()
     """The services whose plans do not reflect the latest costs or demand yet, longest waiting first."""
     host_claims: HostClaimIndex | None = None
+    traits: Mapping[ServiceKey, ServiceTraits] = field(default_factory=dict)
 
     def errors(self) -> list[str]:
         """Return a message for each service whose planning failed."""
@@ -146,6 +147,7 @@ def replan(
     """
     fleet = fleet_inputs_of(world, plan_cache.fleet if plan_cache is not None else None)
     hosts = index_host_claims(world, plan_cache.host_claims if plan_cache is not None else None)
+    fingerprints = Fingerprints(fleet, _known_traits(plan_cache, fleet))
     keys_to_replan, deferred = _services_to_replan(plan_cache, fleet, hosts, max_rebalanced_services)
     previous_planned = plan_cache.planned_services if plan_cache is not None else {}
     same_services = plan_cache is not None and plan_cache.fleet.services is fleet.services
@@ -157,7 +159,7 @@ def replan(
     removal_candidates = (
         _previous_plans_to_prune(plan_cache, fleet, keys_to_replan) if plan_cache and removals_only else {}
     )
-    planned |= _plan_services(fleet, keys_to_replan, removal_candidates)
+    planned |= _plan_services(fleet, keys_to_replan, removal_candidates, fingerprints)
     deleted = frozenset(() if same_services else previous_planned.keys() - fleet.services.keys())
     constrained = (
         ()
@@ -193,10 +195,19 @@ def replan(
             services_to_recheck=pending,
             deferred_services=deferred,
             host_claims=hosts,
+            traits=fingerprints.traits,
         ),
         replanned_or_deleted_services=changed,
         partly_planned_services=frozenset(key for key in keys_to_replan if not planned[key].is_complete),
     )
+
+
+def _known_traits(plan_cache: PlanCache | None, fleet: FleetInputs) -> Mapping[ServiceKey, ServiceTraits]:
+    if plan_cache is None:
+        return {}
+    if plan_cache.fleet.services is fleet.services:
+        return plan_cache.traits
+    return {key: traits for key, traits in plan_cache.traits.items() if key in fleet.services}
 
 
 def _without_foreign_hosts(
@@ -212,11 +223,11 @@ def _without_foreign_hosts(
 def _previous_plans_to_prune(
     plan_cache: PlanCache, fleet: FleetInputs, keys_to_replan: Iterable[ServiceKey]
 ) -> dict[ServiceKey, PlannedService]:
-    """Without capacity the optimizer does not run, so a full plan is as fast as a partial one."""
+    """Where the optimizer does not run, a full plan is as fast as a partial one."""
     return {
         key: plan_cache.planned_services[key]
         for key in keys_to_replan
-        if plan_cache.fleet.services.get(key) is fleet.services[key] and fleet.services[key].spec.capacity
+        if plan_cache.fleet.services.get(key) is fleet.services[key] and fleet.is_optimized(key)
     }
 
 
@@ -237,8 +248,9 @@ def _plan_services(
     fleet: FleetInputs,
     keys_to_replan: Collection[ServiceKey],
     previous_plans_to_prune: Mapping[ServiceKey, PlannedService],
+    fingerprints: Fingerprints | None = None,
 ) -> dict[ServiceKey, PlannedService]:
-    equivalents = find_equivalents(fleet, keys_to_replan)
+    equivalents = find_equivalents(fingerprints, keys_to_replan) if fingerprints else {}
     services, errors = _isolated_candidates(fleet, filterfalse(equivalents.__contains__, keys_to_replan))
     planned = {}
     for service, candidates in services:
@@ -308,10 +320,13 @@ def _failed(fleet: FleetInputs, key: ServiceKey, error: str) -> PlannedService:
 
 
 def _copy_for(fleet: FleetInputs, key: ServiceKey, equivalent: PlannedService) -> PlannedService:
-    write = equivalent.ledger_write
+    write, hosts = equivalent.ledger_write, fleet.services[key].spec.hosts
+    if not hosts and equivalent.plan.hosts:
+        reports = fleet.world.services[key]
+        hosts = reported_hosts({name: reports[name] for name in equivalent.cluster_names if name in reports})
     return PlannedService(
         cluster_names=equivalent.cluster_names,
-        plan=msgspec.structs.replace(equivalent.plan, hosts=fleet.services[key].spec.hosts),
+        plan=msgspec.structs.replace(equivalent.plan, hosts=hosts),
         ledger_write=write and same_write_for(fleet.world, key, write, equivalent.cluster_names),
     )
 

@@ -3,17 +3,25 @@
 
 from unittest.mock import patch
 
-from hypothesis import given, settings
+from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
+from msgspec import UNSET
+from msgspec.structs import replace
 
+from gtm.model.ids import ServiceKey
 from gtm.model.override import Action, Override
+from gtm.model.persistent_map import Map
+from gtm.model.report import Exposure
+from gtm.model.signals import Signal
 from gtm.routing import compute
 from gtm.routing.simulation.scenarios import apply_ledger_writes
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.fold import fold_batch
 from gtm.store.protocol import StoreKeyChange
+from tests.property.test_plan import NAMES, reports, service_ledgers, worlds
 from tests.support.effort import tries
+from tests.support.fleet_records import WEB
 from tests.support.records import report
 from tests.support.targets import FRA1, FRA2, NYC, TARGETS, cluster, fleet, results, service
 
@@ -75,3 +83,66 @@ def test_sharing_changes_no_plan_and_no_write(variants, steps):
         with patch.object(compute, "find_equivalents", return_value={}):
             assert (shared.plan, shared.writes) == compute.compute_plan(world)
         world, cache = apply_ledger_writes(world, shared.writes), shared.plan_cache
+
+
+SIGNALS = [
+    Signal(attempts=300, window_s=30),
+    Signal(attempts=300, window_s=30, errors=1),
+    Signal(attempts=300, window_s=30, errors=290),
+    Signal(attempts=300, window_s=30, latency=(0,) * 11 + (300,)),
+]
+_signals = st.dictionaries(st.sampled_from(NAMES), st.sampled_from(SIGNALS), min_size=1)
+
+
+@st.composite
+def with_similar_services(draw):
+    """Add copies of a random service. Each differs from it in at most one input."""
+    world = draw(worlds())
+    original = world.global_services()[WEB]
+    for number in range(4):
+        key, update = ServiceKey("shop", f"copy{number}"), {}
+        reported, ledger = dict(world.services.get(WEB, {})), world.service_ledgers.get(WEB)
+        difference = draw(st.sampled_from(["none", "hosts", "exposure", "report", "ledger", "signals"]))
+        if difference == "hosts":
+            update = {"hosts": draw(st.sampled_from([(), (f"copy{number}.shop.test",)]))}
+        elif difference == "exposure":
+            exposure = draw(st.sampled_from([UNSET, Exposure(), Exposure(hosts=(f"{number}.shop.test",))]))
+            reported = {name: replace(each, exposure=exposure) for name, each in reported.items()}
+            update = {"hosts": ()}
+        elif difference == "report":
+            name = draw(st.sampled_from(NAMES))
+            reported[name] = draw(reports(name))
+        elif difference == "ledger":
+            ledger = draw(service_ledgers())
+        elif difference == "signals":
+            world = world.evolve(signals=world.signals.set(key, Map(draw(_signals))))
+        metadata = original.metadata.model_copy(update={"name": key.name})
+        copy = original.model_copy(
+            update={"metadata": metadata, "spec": original.spec.model_copy(update=update)}
+        )
+        world = world.evolve(
+            documents=world.documents.set(copy.key, copy),
+            services=world.services.set(key, Map(reported)),
+            service_ledgers=world.service_ledgers.update({key: ledger} if ledger else {}),
+        )
+    return world
+
+
+_changes = st.tuples(
+    st.sampled_from([0.0, 1.0, 20.0, 600.0]),
+    st.none() | st.sampled_from(NAMES).flatmap(lambda name: st.tuples(st.just(name), reports(name))),
+)
+
+
+@settings(max_examples=tries(150), deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@given(with_similar_services(), st.lists(_changes, min_size=1, max_size=4))
+def test_shared_incremental_and_separate_plans_are_equal(world, changes):
+    cache = None
+    for elapsed_s, new_report in changes:
+        incremental, shared = compute.replan(cache, world), compute.compute_plan(world)
+        with patch.object(compute, "find_equivalents", return_value={}):
+            assert (incremental.plan, incremental.writes) == shared == compute.compute_plan(world)
+        assert incremental.plan_cache.digest() == shared[0].digest()
+        world, cache = apply_ledger_writes(world, incremental.writes), incremental.plan_cache
+        services = {key: old.set(*new_report) for key, old in world.services.items()} if new_report else {}
+        world = world.evolve(clock=world.clock + elapsed_s, services=world.services.update(services))

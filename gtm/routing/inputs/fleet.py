@@ -18,7 +18,7 @@ from gtm.policy.costs.cost_matrix import CostMatrix, build_cost_matrix
 from gtm.policy.costs.distance import RegionPairLookup, TrafficSource, traffic_sources
 from gtm.routing.inputs.cluster_limits import ClusterCeilings, ceilings_of
 from gtm.routing.inputs.dead_addresses import DestinationCounts
-from gtm.routing.inputs.demand import DemandByCluster, demand_of
+from gtm.routing.inputs.demand import DemandByCluster, demand_of, offered_load
 from gtm.routing.inputs.service import (
     ServiceInputs,
     StoredOverridesByCluster,
@@ -50,6 +50,10 @@ class FleetInputs:
     @property
     def dead_addresses(self) -> frozenset[str]:
         return self.destination_counts.dead
+
+    def is_optimized(self, key: ServiceKey) -> bool:
+        """Return whether the service has a capacity and a demand. Otherwise the optimizer does not run."""
+        return self.services[key].spec.capacity is not None and bool(offered_load(self.demand, str(key)))
 
     def service_inputs(self, key: ServiceKey) -> ServiceInputs:
         return service_inputs_of(

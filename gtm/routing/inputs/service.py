@@ -319,6 +319,11 @@ def _target_counts(spec: GlobalServiceSpec, targets: ClusterDestinations) -> End
     return EndpointCounts(True, len(targets.all), targets.healthy, 0, factor, counts_dns_targets=True)
 
 
+def valid_counts(report: ServiceReport) -> EndpointCounts:
+    """Return the endpoint counts that the planner takes from a report."""
+    return _counts(_drop_invalid_counts(report), DEFAULT_FACTOR)
+
+
 def _counts(report: ServiceReport | None, overprovisioning_percent: int) -> EndpointCounts:
     if report is None:
         return NOT_EXPORTED

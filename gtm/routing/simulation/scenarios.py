@@ -198,11 +198,25 @@ def _is_already_in_plan(world: World, result: ReplanResult, write: LedgerWrite) 
 def apply_ledger_writes(world: World, writes: Iterable[LedgerWrite]) -> World:
     """Apply ledger writes as the store would, skipping any whose revision comparison fails."""
     latest_revision = max(world.position.revision, max(world.revisions.values(), default=0))
+    revisions, services, clusters = world.revisions, world.service_ledgers, world.cluster_ledgers
+    position = world.position
     for write in writes:
-        if all(world.revisions.get(key, 0) == revision for key, revision in write.compares):
-            latest_revision += 1
-            world = _apply_ledger_write(world, write, latest_revision)
-    return world
+        if any(revisions.get(key, 0) != revision for key, revision in write.compares):
+            continue
+        latest_revision += 1
+        position = position._replace(revision=latest_revision)
+        record, name = write.record, write.key.removeprefix(keys.cluster_ledger(""))
+        revisions = _set_or_delete(revisions, write.key, None if record is None else latest_revision)
+        if "/" in name:
+            ledger = record if isinstance(record, ServiceLedger) else None
+            services = _set_or_delete(services, ServiceKey.parse(name), ledger)
+        else:
+            clusters = _set_or_delete(clusters, name, record if isinstance(record, ClusterLedger) else None)
+    if position is world.position:
+        return world
+    return world.evolve(
+        position=position, revisions=revisions, service_ledgers=services, cluster_ledgers=clusters
+    )
 
 
 def failure_combinations(
@@ -231,24 +245,7 @@ def _without_loads(
     )
 
 
-def _apply_ledger_write(world: World, write: LedgerWrite, revision: int) -> World:
-    revisions = world.revisions
-    if write.record is not None:
-        revisions = revisions.set(write.key, revision)
-    elif write.key in revisions:
-        revisions = revisions.delete(write.key)
-    world = world.evolve(position=world.position._replace(revision=revision), revisions=revisions)
-    name = write.key.removeprefix(keys.cluster_ledger(""))
-    if "/" in name:
-        service = ServiceKey.parse(name)
-        ledgers = _set_or_delete(world.service_ledgers, service, write.record, ServiceLedger)
-        return world.evolve(service_ledgers=ledgers)
-    return world.evolve(
-        cluster_ledgers=_set_or_delete(world.cluster_ledgers, name, write.record, ClusterLedger)
-    )
-
-
-def _set_or_delete(records: Map[K, R], key: K, record: object, record_type: type[R]) -> Map[K, R]:
-    if isinstance(record, record_type):
+def _set_or_delete(records: Map[K, R], key: K, record: R | None) -> Map[K, R]:
+    if record is not None:
         return records.set(key, record)
     return records.delete(key) if key in records else records

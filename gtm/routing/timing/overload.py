@@ -29,6 +29,12 @@ def overloaded_peers(world: World, key: ServiceKey, spec: GlobalServiceSpec, clu
     return overloaded if is_most and settings.action != "ignore" else []
 
 
+def may_be_overloaded(world: World, key: ServiceKey, spec: GlobalServiceSpec) -> bool:
+    """Return False if `overloaded_peers` is certain to find none, for any cluster."""
+    limit = (spec.routing.gray_failure or DEFAULT_GRAY_FAILURE).error_rate
+    return any(signal.errors and _sheds_load(signal, limit) for signal in world.current_signals(key).values())
+
+
 def _sheds_load(signal: Signal, limit: float) -> bool:
     """An overloaded server rejects requests, resets them or lets them time out. A 500 suggests a bug."""
     rejected = signal.errors - signal.statuses.get(500, 0)

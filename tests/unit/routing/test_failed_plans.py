@@ -26,8 +26,12 @@ CART = ServiceKey("shop", "cart")
 
 
 def fleet(**spec):
+    """The services' settings differ, because they would otherwise share one plan."""
     state = world()
-    services = [service_document(str(key), [f"{key.name}.example.com"], spec=spec) for key in (WEB, CART)]
+    services = [
+        service_document(str(key), [f"{key.name}.example.com"], spec=spec | {"dns": {"maxAnswers": count}})
+        for key, count in ((WEB, 4), (CART, 3))
+    ]
     return state.evolve(
         documents=state.documents.update({each.key: each for each in services}),
         services=state.services.update({CART: state.services[WEB]}),
