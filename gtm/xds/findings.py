@@ -2,16 +2,27 @@
 """Validates the gateways' configuration before it is stored, by building it as the managers do. Pure."""
 
 from collections.abc import Hashable, Iterator
+from typing import NamedTuple
 
 from gtm.model.document import DestinationRule, EnvoyFilter
 from gtm.model.document.istio.hash_limits import MAX_MAGLEV_TABLE_SIZE, MAX_RING_SIZE, table_size_error
 from gtm.model.errors import ErrorTrap
+from gtm.model.ids import DocumentKey
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on
 
 FindingsByIdentity = dict[Hashable, Finding]
 """A problem keeps its identity while other patches and services come and go."""
+
+
+class PatchIdentity(NamedTuple):
+    envoy_filter_key: DocumentKey
+    content: str
+    is_rejected: bool
+    fails_requests: bool
+    is_unused_restriction: bool
+    """Whether the patch may restrict access, and no gateway has the route or filter that it matches."""
 
 
 def gateway_findings(world: World) -> FindingsByIdentity:
@@ -26,6 +37,15 @@ def gateway_findings(world: World) -> FindingsByIdentity:
     return findings
 
 
+def failing_patches(world: World) -> list[tuple[DocumentKey, Finding]]:
+    """Return the invalid patches that make gateways fail requests, with their EnvoyFilters."""
+    return [
+        (identity.envoy_filter_key, finding)
+        for identity, finding in (_assignment_findings(world) if world.documents_of(EnvoyFilter) else ())
+        if isinstance(identity, PatchIdentity) and identity.fails_requests
+    ]
+
+
 def _assignment_findings(world: World) -> Iterator[tuple[Hashable, Finding]]:
     """Clusters differ in endpoints and shares, which no resource can make invalid, so one stands for all."""
     from gtm.xds.snapshot import build_assignment, prepare_translation
@@ -34,13 +54,21 @@ def _assignment_findings(world: World) -> Iterator[tuple[Hashable, Finding]]:
     cluster = min(world.clusters().keys() & world.gateways.keys() or world.clusters(), default="cluster")
     assignment, errors = build_assignment(translation, cluster, None)
     yield from ((error, _withheld(error)) for error in errors)
+    for message in translation.catalog.failure_messages:
+        yield message, finding_on(Severity.ERROR, None, "", message)
+    anchored = {
+        (patch.envoy_filter_key, patch.index_in_document)
+        for patch in translation.catalog.shared_patches.patches.ordered_patches
+        if patch.restricts_access and patch.matched_name
+    }
     for problem in assignment.patch_problems:
+        is_unused = not problem.is_rejected and (problem.envoy_filter_key, problem.patch_index) in anchored
         document = world.documents[problem.envoy_filter_key]
         assert isinstance(document, EnvoyFilter)
         only_patch = {"config_patches": (document.spec.config_patches[problem.patch_index],)}
         content = document.spec.model_copy(update=only_patch).model_dump_json()
         yield (
-            (document.key, content, problem.is_rejected, problem.fails_requests),
+            PatchIdentity(document.key, content, problem.is_rejected, problem.fails_requests, is_unused),
             Finding(
                 severity=Severity.ERROR if problem.is_rejected else Severity.WARNING,
                 document=str(document.key),

@@ -36,6 +36,7 @@ from gtm.model.document.istio.destination_rule import (
 from gtm.model.document.istio.mixer_quota import MixerDocument
 from gtm.model.document.istio.unmet_tls import if_sets_tls, index_tls_rules, traffic_policy_of
 from gtm.model.document.resilience import SAFE_METHODS
+from gtm.model.errors import ErrorTrap
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.rate_limit import RateLimitRule
 from gtm.model.security import ServiceSecurity
@@ -69,6 +70,7 @@ from gtm.policy.translate.service_routes import TranslatedRoutes, translate_rout
 from gtm.policy.translate.telemetry import Providers, read_providers, telemetry_of
 from gtm.xds.ir.port import BackendSettings, PortProxyMode, Security, ServicePortConfig, ServiceTimeouts
 from gtm.xds.ir.service import CallerIdentification, Service, ServiceHostNames
+from gtm.xds.resources.closed_services import closed_service
 from gtm.xds.resources.route_destinations import add_destination_settings
 from gtm.xds.resources.session_policies import add_session_persistence
 
@@ -139,8 +141,12 @@ def translate_services(
     client_localities: tuple[str, ...] = (),
     memo: Memo | None = None,
     foreign_hosts: Mapping[str, Mapping[str, str]] | None = None,
+    failures: Mapping[ServiceKey, str] | None = None,
 ) -> tuple[list[Service], list[str]]:
-    """Return the IR of all services, sorted, and the host and port conflicts. `memo` caches across calls."""
+    """Return the IR of all services, sorted, and the host and port conflicts. `memo` caches across calls.
+
+    The services in `failures` are closed, and so is each one whose translation raises an exception.
+    """
     memo = memo or Memo()
     by_kind = DocumentsByKind(world, memo)
     documents = services_of(by_kind, memo)
@@ -165,10 +171,15 @@ def translate_services(
         memo,
         gateways,
     )
-    services = memo.map_items(
-        _build_service, documents, resources, routes, fleet_settings, public_hosts, claims.lost_gateway_ports
-    )
-    services = memo.map_items(add_destination_settings, services, services)
+    inputs = resources, routes, fleet_settings, public_hosts, claims.lost_gateway_ports
+    known_failures = dict(failures or {})
+    services = memo.map_items(_build_or_close, documents, *inputs, known_failures)
+    services = memo.map_items(_with_destinations, services, services)
+    if added := {
+        key: error for key, error in memo.map_items(_failure, services).items() if key not in known_failures
+    }:
+        # The routes of other services must get the policies of the closed service.
+        return translate_services(world, client_localities, memo, foreign_hosts, known_failures | added)
     services = add_session_persistence(services, routes.http_routes, world.clusters(), memo)
     return [services[key] for key in memo.call("", sorted, list(documents))], sorted(claims.conflict_messages)
 
@@ -307,37 +318,77 @@ def _subsets(applied_policies: _AppliedIstioResources) -> frozenset[str] | None:
     )
 
 
-def _build_service(
+def _failure(service: Service) -> str | None:
+    return service.failure or None
+
+
+def _with_destinations(service: Service, all_services: Mapping[ServiceKey, Service]) -> Service:
+    with ErrorTrap() as trap:
+        return add_destination_settings(service, all_services)
+    return replace(service, failure=trap.error)
+
+
+def _build_or_close(
     document: GlobalService,
     resources_by_service: Mapping[ServiceKey, _AppliedIstioResources],
     routes: TranslatedRoutes,
     fleet_settings: _FleetSettings,
     public_hosts: Mapping[ServiceKey, tuple[str, ...]],
     lost_gateway_ports: Mapping[ServiceKey, tuple[int, ...]],
+    failures: Mapping[ServiceKey, str],
 ) -> Service:
-    """Build a service's IR without the settings that depend on other services."""
     key = document.service
     resources = resources_by_service[key]
     public, attached = public_hosts[key], routes.lacks_backend_by_attached_host.get(key, {})
-    plaintext = plaintext_ports(document, resources.peer_authentications)
-
-    def build_port(single_port_service: GlobalService) -> ServicePortConfig:
-        spec = single_port_service.spec.ports[0]
-        is_additional = spec is not document.spec.ports[0]
-        http_routes = routes.http_routes.get(key, ())
-        if public or attached:
-            port_id = spec.port if is_additional else 0
-            http_routes = restrict_http_rules(http_routes, key, port_id, routes.public_ports)
-        return ServicePortConfig(
+    hosts = ServiceHostNames(
+        domains=(*document.inner_hosts, *public),
+        public=public,
+        attached=tuple(attached),
+        without_backend=frozenset(filter(attached.get, attached)),
+        restrictions=tuple(
+            (host, found.restriction) for host, found in routes.restricted_hosts.get(key, {}).items()
+        ),
+    )
+    ports = [
+        ServicePortConfig(
             number=spec.port,
             protocol=PORT_PROTOCOLS.get(spec.protocol, "http"),
-            is_additional=is_additional,
+            is_additional=index > 0,
             is_public=spec.port in routes.public_ports.get(key, ()),
             gateway_port=0
             if spec.dedicated_gateway_port in lost_gateway_ports.get(key, ())
             else spec.dedicated_gateway_port,
             listeners_without_sni=listeners_with_shadowed_sni(document, spec),
             tls_passthrough=bool(document.spec.passthrough),
+        )
+        for index, spec in enumerate(document.spec.ports)
+    ]
+    if not (failure := failures.get(key)):
+        with ErrorTrap() as trap:
+            return _build_service(document, hosts, ports, resources, routes, fleet_settings)
+        failure = trap.error
+    return closed_service(document, hosts, ports, _subsets(resources) or (), failure)
+
+
+def _build_service(
+    document: GlobalService,
+    hosts: ServiceHostNames,
+    bare_ports: Sequence[ServicePortConfig],
+    resources: _AppliedIstioResources,
+    routes: TranslatedRoutes,
+    fleet_settings: _FleetSettings,
+) -> Service:
+    """Build a service's IR without the settings that depend on other services."""
+    key = document.service
+    plaintext = plaintext_ports(document, resources.peer_authentications)
+
+    def build_port(port: ServicePortConfig, single_port_service: GlobalService) -> ServicePortConfig:
+        spec = single_port_service.spec.ports[0]
+        http_routes = routes.http_routes.get(key, ())
+        if hosts.public or hosts.attached:
+            http_routes = restrict_http_rules(http_routes, key, port.id, routes.public_ports)
+        return replace(
+            port,
             http_routes=http_routes,
             tcp_routes=restrict_connection_rules(
                 routes.tcp_routes.get((key, spec.port), ()), key, spec, routes.public_ports
@@ -351,22 +402,14 @@ def _build_service(
 
     return Service(
         key=key,
-        hosts=ServiceHostNames(
-            domains=(*document.inner_hosts, *public),
-            public=public,
-            attached=tuple(attached),
-            without_backend=frozenset(filter(attached.get, attached)),
-            restrictions=tuple(
-                (host, found.restriction) for host, found in routes.restricted_hosts.get(key, {}).items()
-            ),
-        ),
-        ports=tuple(map(build_port, document.by_port())),
+        hosts=hosts,
+        ports=tuple(map(build_port, bare_ports, document.by_port())),
         callers=CallerIdentification(
             workload_trust=fleet_settings.workload_trust,
             partner_ids=tuple(
                 caller for partner in fleet_settings.partners for caller in partner.callers_of(key)
             ),
-            client_localities=fleet_settings.client_localities if public else (),
+            client_localities=fleet_settings.client_localities if hosts.public else (),
         ),
         rate_limits=translate_rate_limits(
             document, fleet_settings.gateway_count, resources.mixer_quota_limits

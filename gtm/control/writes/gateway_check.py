@@ -16,7 +16,7 @@ from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity
 from gtm.policy.index.hosts import kubernetes_names
-from gtm.xds.findings import gateway_findings
+from gtm.xds.findings import FindingsByIdentity, PatchIdentity, gateway_findings
 
 _KINDS_WITHOUT_GATEWAY_CONFIG = frozenset(
     {"DnsZone", "DnsPublication", "Witness", "RegionTable", "DrillPlan", "RecoveryPlan"}
@@ -63,6 +63,7 @@ def check_gateway_config(
         stored = gateway_findings(only_services(before, services))
         found = {identity: finding for identity, finding in found.items() if identity not in stored}
     written_names = {str(document.key) for document in written}
+    found |= _dropped_restrictions(before, after, found, written_names)
     of_others = [finding for finding in found.values() if finding.document not in written_names]
     if any(finding.severity is Severity.ERROR for finding in of_others):
         stored = gateway_findings(before)  # A service that was not built may have the same error.
@@ -72,6 +73,34 @@ def check_gateway_config(
         # Another resource's patch may match a service that was not built.
         if identity not in stored and (finding.severity is Severity.ERROR or finding not in of_others)
     ]
+
+
+def _dropped_restrictions(
+    before: World, after: World, added: FindingsByIdentity, written_names: Collection[str]
+) -> FindingsByIdentity:
+    """Return an error for each stored restriction that the change leaves without a route or filter to match.
+
+    A deleted service needs no restriction.
+    """
+    unused = [
+        identity
+        for identity, finding in added.items()
+        if isinstance(identity, PatchIdentity)
+        and identity.is_unused_restriction
+        and finding.document not in written_names
+    ]
+    if not unused or before.global_services().keys() - after.global_services().keys():
+        return {}
+    in_whole_fleet = gateway_findings(after)
+    message = (
+        "may restrict access, and would no longer apply, because the route or filter that it matches would "
+        "be missing. Change or delete this patch too"
+    )
+    return {
+        identity: replace(added[identity], severity=Severity.ERROR, message=message)
+        for identity in unused
+        if identity in in_whole_fleet
+    }
 
 
 def deletion_errors(world: World, keys_to_delete: Collection[DocumentKey]) -> list[str]:

@@ -167,12 +167,16 @@ class AssignmentOutput:
         return not self._queue
 
     def closures(self) -> list[str]:
-        """Return a message for each invalid patch that makes gateways fail requests."""
+        """Return a message for each invalid patch or exception that makes gateways fail requests."""
         problems = {problem for each in self._assignments.values() for problem in each.patch_problems}
+        failures = self._translation_input.catalog.failure_messages if self._translation_input else ()
         return [
-            ProcessAlert(str(problem), AlertKind.OUTAGE, str(problem.envoy_filter_key))
-            for problem in sorted(problems)
-            if problem.fails_requests
+            *(ProcessAlert(message, AlertKind.OUTAGE) for message in failures),
+            *(
+                ProcessAlert(str(problem), AlertKind.OUTAGE, str(problem.envoy_filter_key))
+                for problem in sorted(problems)
+                if problem.fails_requests
+            ),
         ]
 
     def position(self, snapshot_view: str) -> Position | None:

@@ -36,8 +36,9 @@ _MAY_DENY = re.compile(
     r"\.(wasm|ext_proc)\.v\d|require_?client_?certificate': True|'status': '?4\d\d", re.IGNORECASE
 )
 _LUA_FILTER = re.compile(r"\.lua\.v\d")
-_LUA_MAY_DENY = re.compile(r"respond|'filename'|config_?discovery", re.IGNORECASE)
+_LUA_MAY_DENY = re.compile(r"\brespond\b|'filename'|config_?discovery", re.IGNORECASE)
 """Matches a script that sends its own response, or whose source is not in the patch."""
+_ISTIO_TELEMETRY = re.compile(r"'envoy\.wasm\.(stats|metadata_exchange|attributegen)'")
 _MERGES = frozenset({"MERGE", "MERGE_AND_REPLACE_LIST"})
 _ADDS = frozenset({"ADD", "INSERT_BEFORE", "INSERT_AFTER", "INSERT_FIRST"})
 _ALL = _MERGES | _ADDS | {"REMOVE", "REPLACE"}
@@ -70,12 +71,34 @@ def restricts_access(patch: ConfigPatchPart) -> bool:
     """Return whether a patch may deny callers. gtm cannot see what Wasm modules and processors do."""
     if patch.apply_to == "CLUSTER" or patch.patch.operation == "REMOVE":
         return False
-    text = str(patch.patch.value)
+    text = str(_without_harmless_configs(patch.patch.value))
     return bool(
         _ACCESS_FILTER.search(text)
         or _MAY_DENY.search(text)
         or (_LUA_FILTER.search(text) and _LUA_MAY_DENY.search(text))
     )
+
+
+def _without_harmless_configs(value: object) -> object:
+    if isinstance(value, list):
+        return [_without_harmless_configs(item) for item in value]
+    if not isinstance(value, dict):
+        return value
+    if _denies_nobody(value):
+        return None
+    return {key: _without_harmless_configs(item) for key, item in value.items()}
+
+
+def _denies_nobody(config: Mapping[str, object]) -> bool:
+    """Return whether a typed config only turns a filter off, or only observes requests."""
+    type_name = str(config.get("@type", "")).rpartition(".")[2]
+    fields = {key.replace("_", "").lower() for key in config} - {"@type"}
+    if type_name == "RBAC":
+        return all("shadow" in field or field.endswith("statprefix") for field in fields)
+    if type_name == "Wasm":
+        return bool(_ISTIO_TELEMETRY.search(str(config)))
+    is_disabled = bool(type_name) and fields == {"disabled"} and config.get("disabled") is True
+    return is_disabled or (type_name == "RBACPerRoute" and not fields)
 
 
 def parse_patch_value(patch: ConfigPatchPart) -> tuple["Message | None", list[FieldError]]:

@@ -111,6 +111,8 @@ class Service:
     """The endpoints have several ports, so each Envoy cluster tells the agent which one it uses."""
     single_active: bool = False
     """Only the active cluster may deliver traffic to its endpoints."""
+    failure: str = ""
+    """The exception that its translation has raised, if any. Such a service denies all callers."""
 
     @property
     def http_rules(self) -> list[HttpRoutingRule]:

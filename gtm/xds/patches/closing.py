@@ -36,7 +36,7 @@ def closing_patch(rejected: Patch) -> Patch | None:
         host = VirtualHost(name=value.name, domains=value.domains, routes=[closing_route()])
         return _with_value(rejected, "VIRTUAL_HOST", "ADD", host)
     if rejected.apply_to in {"VIRTUAL_HOST", "HTTP_ROUTE"} or not rejected.selects_all_services:
-        closing = _with_value(rejected, "HTTP_ROUTE", "INSERT_FIRST", closing_route())
+        closing = _with_value(rejected, "HTTP_ROUTE", "INSERT_FIRST", _route_in_place_of(rejected))
         return replace(closing, closes_connections=rejected.apply_to in _CONNECTION_PATCH_TYPES)
     if isinstance(value, FilterChain) and rejected.is_addition:
         hang_up = Filter(name=_NAME, typed_config=pack(direct_response_pb2.Config()))
@@ -56,6 +56,17 @@ def closing_route() -> Route:
     route = Route(name=_NAME)
     route.match.prefix = "/"
     route.direct_response.status = HTTPStatus.SERVICE_UNAVAILABLE
+    return route
+
+
+def _route_in_place_of(rejected: Patch) -> Route:
+    """An added route checks only its own path. Its other conditions may be the invalid part."""
+    route, value = closing_route(), rejected.value
+    if isinstance(value, Route) and rejected.is_addition:
+        path = value.match.prefix or value.match.path or value.match.path_separated_prefix
+        if path.startswith("/") and path.isprintable():
+            route.match.prefix = path
+            route.match.case_sensitive.value = False
     return route
 
 

@@ -21,7 +21,7 @@ from gtm.xds.resources.names import ListenerName
 NetworkOrListenerFilter = TypeVar(
     "NetworkOrListenerFilter", bound=listener_components_pb2.Filter | listener_components_pb2.ListenerFilter
 )
-_ISTIO_DEFAULT_FILTERS = frozenset(
+ISTIO_DEFAULT_FILTERS = frozenset(
     {
         *("envoy.filters.http.cors", "envoy.filters.http.fault", "envoy.filters.http.jwt_authn"),
         *("envoy.filters.http.grpc_stats", "istio.alpn", "istio.stats", "istio.metadata_exchange"),
@@ -115,7 +115,7 @@ def patch_http_filters(
             "http_filters",
             [*filters[: matches[0]], *replacement, *filters[matches[0] + 1 :]],
         )
-    if not matches and canonical_filter_name(matched_name) in _ISTIO_DEFAULT_FILTERS:
+    if not matches and canonical_filter_name(matched_name) in ISTIO_DEFAULT_FILTERS:
         matches = _find_filter_indexes(filters, patch, ROUTER)
     if matched_name and not matches and patch.operation not in {"ADD", "INSERT_FIRST"}:
         return None

@@ -35,6 +35,7 @@ from gtm.xds.patches.patch import (
     patchable_service_of,
     scope_of,
 )
+from gtm.xds.patches.positions import restrictions_without_position
 from gtm.xds.patches.protected_fields import patch_value_error
 from gtm.xds.resources import names
 from gtm.xds.service_policies import services_of
@@ -157,6 +158,7 @@ def _read_envoy_filters(
         for patch in _read_envoy_filter(document, targets_by_host, results, memo)
     ]
     inlined = list(_inline_extension_configs(parsed, results))
+    _reject_unplaced_restrictions(inlined, results)
     on_listeners = list(_rejected_by_listeners([each for each in inlined if not results.is_rejected(each)]))
     _reject_dependents(inlined, on_listeners, results)
     valid = [patch for patch in inlined if not results.is_rejected(patch)]
@@ -164,6 +166,14 @@ def _read_envoy_filters(
     # Closing patches come last, so that no other patch can bypass them.
     closing = filter(None, map(closing_patch, rejected))
     return Patches(ordered_patches=(*valid, *closing), name_precedence=ranks, results=results)
+
+
+def _reject_unplaced_restrictions(patches: Sequence[Patch], results: PatchResults) -> None:
+    """Another position would be unsafe, because the missing filter may have set what this one checks."""
+    valid = [patch for patch in patches if not results.is_rejected(patch)]
+    for patch in restrictions_without_position(valid):
+        reason = f"it matches {patch.matched_name}, but no valid patch adds that filter"
+        results.record_rejected(patch, "all gateways", reason)
 
 
 def _reject_dependents(

@@ -79,6 +79,11 @@ def has_several_ports(service: Service, reports: Mapping[ClusterName, ServiceRep
     return len(service.ports) > 1 or any(len(report.ports) > 1 for report in reports.values())
 
 
+def patches_of(service: Service, patches: Patches) -> tuple[Patch, ...]:
+    """A closed service gets no patches, because one of them may be the cause or may reopen it."""
+    return () if service.failure else patches.of(service.key)
+
+
 def build_service_parts(
     declared_service: Service,
     patches: Patches,
@@ -88,7 +93,7 @@ def build_service_parts(
 ) -> ServiceParts:
     reports = world.services.get(declared_service.key, Map())
     exporters = frozenset(reports)
-    own_patches = patches.of(declared_service.key)
+    own_patches = patches_of(declared_service, patches)
     service = with_closed_connections(declared_service, own_patches)
     if has_several_ports(service, reports):
         service = replace(service, has_multi_port_endpoints=True)

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field, replace
 from gtm.federation.record import strip_fetch_metadata
 from gtm.model.changes import changed_keys
 from gtm.model.document import Cluster, Document, Routing, WorkloadIdentity
+from gtm.model.errors import ErrorTrap, GtmError
 from gtm.model.ids import ClusterName, DocumentKey, ServiceKey
 from gtm.model.locality import Locality
 from gtm.model.persistent_map import Map
@@ -40,6 +41,7 @@ from gtm.xds.translator.service_parts import (
     ServiceParts,
     build_service_parts,
     has_several_ports,
+    patches_of,
 )
 from gtm.xds.translator.sidecars import FleetSidecarPolicies, read_sidecars
 from gtm.xds.translator.wasm_plugins import WasmPluginPlacement, read_wasm_plugins
@@ -58,7 +60,7 @@ class Catalog:
       cluster serves.
     - `client_localities`: the client localities that public listeners distinguish.
     - `shared_patches`: the EnvoyFilter patches that apply to all services.
-    - `patch_problems`: the skipped patches.
+    - `patch_problems`: the skipped patches. `failure_messages`: the services that an exception has closed.
     - `telemetry`: the listeners' telemetry settings.
     - `routing_settings`: each GlobalService's routing settings.
     - `inputs`, `memo`: the inputs, and the cached results for the next build.
@@ -75,6 +77,7 @@ class Catalog:
     missing_endpoint_findings: tuple[str, ...]
     shared_patches: SharedPatches
     patch_problems: tuple[PatchProblem, ...]
+    failure_messages: tuple[str, ...] = ()
     telemetry: FleetTelemetry
     inputs: "CatalogConfigInputs"
     memo: Memo
@@ -143,14 +146,17 @@ def read_catalog(
     if not changed:
         return previous_catalog
     services = dict(previous_catalog.services)
-    for key in changed:
-        services[key] = build_service_parts(
-            services[key].declared_service,
-            previous_catalog.shared_patches.patches,
-            world,
-            previous_catalog.trust_bundles,
-            services[key],
-        )
+    with ErrorTrap() as trap:
+        for key in changed:
+            services[key] = build_service_parts(
+                services[key].declared_service,
+                previous_catalog.shared_patches.patches,
+                world,
+                previous_catalog.trust_bundles,
+                services[key],
+            )
+    if trap.error or any(services[key].service.failure for key in changed):
+        return _rebuild_catalog(world, inputs, client_ranges, previous_catalog, changed)
     return replace(
         previous_catalog,
         services=services,
@@ -176,27 +182,20 @@ def _rebuild_catalog(
     client_localities = read_client_localities(
         world.client_map(), client_ranges, previous_catalog.client_localities if previous_catalog else None
     )
-    ir_services, conflicts = translate_services(
-        world, client_localities.locality_names, memo, inputs.foreign_hosts
-    )
-    untrusted = [
-        name
-        for name in world.clusters()
-        if name not in bundles.trust_domains and name not in inputs.dns_only_clusters
-    ]
-    trust_findings = [
-        f"{name}: excluded from all routes because it has no trust bundle" for name in untrusted
-    ]
     patches = read_patches(world, memo)
     plugins = read_wasm_plugins(world, memo)
-    services = _build_all_service_parts(
-        map(plugins.close_passthrough, ir_services),
-        patches,
-        world,
-        bundles,
-        previous_catalog,
-        services_to_rebuild,
-    )
+    failures: dict[ServiceKey, str] = {}
+    while True:
+        ir_services, conflicts = translate_services(
+            world, client_localities.locality_names, memo, inputs.foreign_hosts, failures
+        )
+        declared = map(plugins.close_passthrough, ir_services)
+        services, failed = _build_all_service_parts(
+            declared, patches, world, bundles, previous_catalog, services_to_rebuild
+        )
+        if not failed:
+            break
+        failures |= failed
     jwt_policies = [security for parts in services.values() for security in parts.jwt_policies]
     public_jwt = [security for parts in services.values() for security in parts.public_jwt_policies]
     shared_patches = patch_shared_resources(patches, ir_services, jwt_policies, public_jwt, memo)
@@ -210,13 +209,18 @@ def _rebuild_catalog(
         problem_messages=(
             *bundles.problem_messages,
             *conflicts,
-            *trust_findings,
+            *_trust_findings(world, bundles, inputs),
             *([client_localities.disabled_reason] if client_localities.disabled_reason else []),
         ),
         client_localities=client_localities,
         missing_endpoint_findings=_unserved_findings(services),
         shared_patches=shared_patches,
         patch_problems=_patch_problems(shared_patches, services),
+        failure_messages=tuple(
+            f"translating {each.key} for the gateways failed, so they deny all its callers: {each.failure}"
+            for each in ir_services
+            if each.failure
+        ),
         telemetry=_read_telemetry(world, ir_services),
         inputs=inputs,
         memo=memo,
@@ -227,6 +231,14 @@ def _rebuild_catalog(
     )
 
 
+def _trust_findings(world: World, bundles: GatewayTrustBundles, inputs: CatalogConfigInputs) -> list[str]:
+    return [
+        f"{name}: excluded from all routes because it has no trust bundle"
+        for name in world.clusters()
+        if name not in bundles.trust_domains and name not in inputs.dns_only_clusters
+    ]
+
+
 def _build_all_service_parts(
     ir_services: Iterable[Service],
     patches: Patches,
@@ -234,7 +246,8 @@ def _build_all_service_parts(
     trust_bundles: GatewayTrustBundles,
     previous_catalog: Catalog | None,
     services_to_rebuild: set[ServiceKey],
-) -> dict[ServiceKey, ServiceParts]:
+) -> tuple[dict[ServiceKey, ServiceParts], dict[ServiceKey, str]]:
+    """Return the services' parts, and the exceptions of the services that must be closed."""
     previous_parts: Mapping[ServiceKey, ServiceParts] = previous_catalog.services if previous_catalog else {}
     if (
         previous_catalog is not None
@@ -242,17 +255,23 @@ def _build_all_service_parts(
     ):
         services_to_rebuild = set(previous_parts)
         previous_parts = {key: parts for key, parts in previous_parts.items() if parts.service.is_http_only}
-    services = {}
+    services, failures = {}, {}
     for service in ir_services:
         parts = previous_parts.get(key := service.key)
         if (
             parts is None
             or key in services_to_rebuild
-            or (parts.declared_service, parts.applied_patches) != (service, patches.of(key))
+            or (parts.declared_service, parts.applied_patches) != (service, patches_of(service, patches))
         ):
-            parts = build_service_parts(service, patches, world, trust_bundles, parts)
-        services[key] = parts
-    return services
+            with ErrorTrap() as trap:
+                services[key] = build_service_parts(service, patches, world, trust_bundles, parts)
+            if trap.error and service.failure:
+                raise GtmError(f"{key} cannot be closed: {trap.error}")
+            if trap.error:
+                failures[key] = trap.error
+        else:
+            services[key] = parts
+    return services, failures
 
 
 def _unserved_findings(services: Mapping[ServiceKey, ServiceParts]) -> tuple[str, ...]:
