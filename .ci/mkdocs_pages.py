@@ -14,10 +14,10 @@ ROOT = Path(__file__).resolve().parents[1]
 LINK = re.compile(r"\]\(([^)#\s:]+)[)#]")
 SECTIONS = {
     "Start": "docs/start",
+    "Routing": "docs/routing",
     "DNS": "docs/dns",
     "Guides": "docs/guides",
     "Gateways": "docs/gateways",
-    "Concepts": "docs/concepts",
     "Operations": "docs/operations",
     "Reference": "docs/reference",
     "Decision records": "docs/adr",

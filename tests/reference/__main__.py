@@ -264,7 +264,7 @@ Those kinds and `GlobalService` also have `metadata.namespace`. gtm keeps
 
 gtm uses the YAML 1.2 core schema, so `no`, `on`, `12:30` and dates are strings. Unknown fields, duplicate
 keys and duplicate resources are errors. All errors in a file are reported together.
-Anchors and [merge keys](../guides/many-names.md#rules-for-merge-keys) work as in kubectl.
+Anchors and [merge keys](../routing/targets.md#rules-for-merge-keys) work as in kubectl.
 
 | type | format |
 |---|---|

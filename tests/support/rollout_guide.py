@@ -6,8 +6,10 @@ import shlex
 from pathlib import Path
 
 ROOT = Path(__file__).parents[2]
-GUIDE = (ROOT / "docs" / "guides" / "rollouts.md").read_text()
-MANIFEST = re.findall(r"```yaml\n(.*?)```", GUIDE, re.DOTALL)[0]
+GUIDE = (ROOT / "docs/routing/rollouts.md").read_text()
+(MANIFEST,) = [
+    block for block in re.findall(r"```yaml\n(.*?)```", GUIDE, re.DOTALL) if "kind: Rollout" in block
+]
 EXAMPLE = (ROOT / "deploy" / "examples" / "rollouts.yaml").read_text()
 
 

@@ -31,7 +31,9 @@ KUBECTL_RESULTS = [  # from `kubectl label --local -o json` of release 1.32
 
 
 def example():
-    return re.search(r"```yaml\n(.*?)```", GUIDE.read_text(), re.DOTALL)[1]
+    blocks = re.findall(r"```yaml\n(.*?)```", GUIDE.read_text(), re.DOTALL)
+    (block,) = [block for block in blocks if "kind: List" in block]
+    return block
 
 
 @pytest.mark.parametrize(("written", "expected"), KUBECTL_RESULTS)
