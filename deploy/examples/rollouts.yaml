@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # Two rollouts of the GlobalService shop/web. Applying them moves no traffic; `gtm rollout start` does.
-# docs/guides/rollouts.md explains them.
+# docs/routing/rollouts.md explains them.
 apiVersion: networking.istio.io/v1
 kind: DestinationRule
 metadata:

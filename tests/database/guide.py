@@ -29,7 +29,7 @@ POLICIES = list(yaml.safe_load_all(_block("Allow one service account", "yaml")))
 
 
 def redis_check():
-    text = (_ROOT / "docs/guides/health-checks.md").read_text()
+    text = (_ROOT / "docs/routing/health-checks.md").read_text()
     return yaml.safe_load(_block("Redis", "yaml", text))["healthCheck"]
 
 

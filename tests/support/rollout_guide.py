@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The manifests and commands of docs/guides/rollouts.md, so that tests run what the guide shows."""
+"""The manifests and commands of docs/routing/rollouts.md, so that tests run what the guide shows."""
 
 import re
 import shlex

@@ -74,7 +74,7 @@ def test_an_invalid_annotation_keeps_the_last_queries():
 
 
 def test_the_example_in_the_guide_loads():
-    guide = (Path(__file__).parents[3] / "docs/guides/signals.md").read_text()
+    guide = (Path(__file__).parents[3] / "docs/routing/signals.md").read_text()
     text = re.search(r"# services.yaml\n(.*?)```", guide, re.DOTALL)[1]
     (service,) = desired_services(StaticServices.model_validate(yaml.safe_load(text)), "guide").values()
     assert (service.signal_queries.window_s, service.signal_queries.subset_label) == (240, "version")

@@ -28,7 +28,7 @@ _SIMULTANEOUS_S = 3.0
 
 
 class _Row(IntEnum):
-    """The rows of the table in docs/concepts/failback.md, best first."""
+    """The rows of the table in docs/routing/failover.md, best first."""
 
     READY = 1
     READY_BUT_CHECK_FAILS = 2

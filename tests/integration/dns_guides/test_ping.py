@@ -25,7 +25,7 @@ ANSWERS = "dig +short -p 5300 @127.0.0.1 v4.shop.test A v6.shop.test AAAA"
 PRIMARIES, STANDBYS = "10.0.0.1\n2001:db8::1\n", "10.0.0.2\n2001:db8::2\n"
 ADD_IPV6 = "ip address add 2001:db8::1 dev lo nodad"
 STATUS = "gtm status -o json || true"
-GROUP_RANGE = Guide("docs/guides/health-checks.md").inline("ping_group_range = ").partition(" = ")[2]
+GROUP_RANGE = Guide("docs/routing/health-checks.md").inline("ping_group_range = ").partition(" = ")[2]
 ALLOW_PING = f"echo {GROUP_RANGE} > /proc/sys/net/ipv4/ping_group_range"
 
 

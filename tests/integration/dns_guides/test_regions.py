@@ -15,7 +15,7 @@ from tests.support.mmdb import write_mmdb
 
 pytestmark = [*needs("dig", "curl"), pytest.mark.faults]
 
-GUIDE = Guide("docs/guides/regions.md")
+GUIDE = Guide("docs/routing/regions.md")
 INIT, UP = GUIDE.block("gtm init").splitlines()
 *QUERIES, EXPLAIN = GUIDE.block("gtm explain").splitlines()
 AMSTERDAM = QUERIES[0]

@@ -33,7 +33,7 @@ CONNECT_ONLY = {"protocol": "TCP"}
 
 
 def documented(heading, pattern):
-    section = (ROOT / "docs/guides/health-checks.md").read_text().partition(f"### {heading}\n")[2]
+    section = (ROOT / "docs/routing/health-checks.md").read_text().partition(f"### {heading}\n")[2]
     return re.search(pattern, section, re.DOTALL)[1]
 
 

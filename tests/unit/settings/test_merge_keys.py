@@ -10,7 +10,7 @@ from gtm.policy.load import load_documents
 from gtm.settings.yaml_parser import parse_yaml_or_json
 from gtm.xds.injection.kubernetes_yaml import load_kubernetes_objects
 
-GUIDE = Path(__file__).parents[3] / "docs/guides/many-names.md"
+GUIDE = Path(__file__).parents[3] / "docs/routing/targets.md"
 ANCHORS = "d: [&a {x: 1, p: 1}, &b {x: 2, q: 2}, &list [*a, *b], &text str, &nested {<<: *a, x: 9}]\n"
 KUBECTL_RESULTS = [  # from `kubectl label --local -o json` of release 1.32
     ("{<<: *a, x: 5}", {"p": 1, "x": 5}),
