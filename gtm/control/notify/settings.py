@@ -81,7 +81,7 @@ class DestinationSettings(SettingsPart):
 
 
 class NotificationSettings(SettingsPart):
-    """Notifications of incidents, failovers, rollouts and drills (docs/guides/notifications.md)."""
+    """Notifications of incidents, failovers, rollouts and drills (docs/operations/monitor.md)."""
 
     destinations: tuple[DestinationSettings, ...] = Field(default=(), max_length=16)
     """The receivers. They must be inside `checks.allowed_networks`. Without any, nothing is recorded."""

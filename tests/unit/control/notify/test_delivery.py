@@ -294,7 +294,7 @@ def test_a_misspelt_event_type_is_rejected(tmp_path):
 
 
 def test_the_guide_lists_the_event_types_that_can_be_chosen():
-    guide = (Path(__file__).parents[4] / "docs/reference/notifications.md").read_text()
+    guide = (Path(__file__).parents[4] / "docs/operations/monitor.md").read_text()
     first_cells = " ".join(re.findall(r"^\| (`.*?) \|", guide, re.MULTILINE))
     assert set(re.findall(r"\w+\.\w+", first_cells)) == set(EVENT_TYPES)
 
