@@ -1,21 +1,24 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Incidents of resources that stay in effect although Kubernetes no longer has their objects."""
+"""Incidents of resources that stay in effect although Kubernetes has deleted or edited their objects."""
 
 from collections.abc import Iterator
 
 from gtm.incidents.wording import abbreviate_names, as_sentence
 from gtm.model.ids import DocumentKey
 from gtm.model.incident import Incident, IncidentSeverity
-from gtm.model.sync_record import CONFIRM_DELETION, Copy, deleted_copy
+from gtm.model.sync_record import CONFIRM_DELETION, Copy, deleted_copy, held_edits
 from gtm.model.world import World
 
 _EFFECT = "Routing differs from Git: no cluster has the objects, but their resources stay in effect."
 
 
 def held_deletion_incidents(world: World) -> Iterator[Incident]:
-    """Yield an incident for each held deletion, and for each resource that another check keeps."""
+    """Yield an incident for each held deletion or edit, and for each resource that another check keeps."""
+    edits: dict[str, dict[str, list[DocumentKey]]] = {}
     held: dict[str, dict[DocumentKey, Copy]] = {}
     for key, document in world.documents.items():
+        for cluster, digest in held_edits(document.metadata.annotations).items():
+            edits.setdefault(digest, {}).setdefault(cluster, []).append(key)
         if (copy := deleted_copy(document.metadata.annotations)) is None:
             continue
         if copy.held:
@@ -24,6 +27,24 @@ def held_deletion_incidents(world: World) -> Iterator[Incident]:
             yield _blocked(key, copy)
     for digest, copies in sorted(held.items()):
         yield _held(digest, dict(sorted(copies.items())))
+    for digest, keys_by_cluster in sorted(edits.items()):
+        cluster = min(keys_by_cluster)
+        yield _held_edit(digest, cluster, sorted(keys_by_cluster[cluster]))
+
+
+def _held_edit(digest: str, cluster: str, keys: list[DocumentKey]) -> Incident:
+    return Incident(
+        id=f"deletion-held/{digest}",
+        kind="deletion-held",
+        severity=IncidentSeverity.WARNING,
+        summary=f"the edit {digest} is held, because it removes too many DNS names: "
+        f"{abbreviate_names([str(key) for key in keys])}",
+        services=tuple(service for key in keys for service in _services(key)),
+        effect="Routing differs from Git: the previous version stays in effect, and DNS serves its names.",
+        reaction="It waits for a confirmation. Other changes take effect as usual.",
+        next_step=f'To confirm it, add the annotation {CONFIRM_DELETION}: "{digest}" to any synced object of '
+        f"cluster {cluster}. To cancel it, revert the edit.",
+    )
 
 
 def _held(digest: str, copies: dict[DocumentKey, Copy]) -> Incident:

@@ -30,6 +30,8 @@ class Copy(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """If the object went in a mass deletion, the digest that confirms it."""
     blocked: str = ""
     """If the object is gone but another safety check keeps the resource, that check's message."""
+    held_edit: str = ""
+    """If the object has a later edit that removes too many DNS names, the digest that confirms it."""
 
     @property
     def is_deleted(self) -> bool:
@@ -43,6 +45,14 @@ def recorded_copies(annotations: Mapping[str, str]) -> dict[str, Copy]:
     except msgspec.DecodeError:
         return {}
     return copies if annotations.get(SOURCE) in copies else {}
+
+
+def held_edits(annotations: Mapping[str, str]) -> dict[str, str]:
+    """Return the digest of each cluster's edit that waits for a confirmation."""
+    if '"held_edit"' not in annotations.get(COPIES, ""):
+        return {}
+    copies = recorded_copies(annotations)
+    return {name: copy.held_edit for name, copy in copies.items() if copy.held_edit and not copy.is_deleted}
 
 
 def deleted_copy(annotations: Mapping[str, str]) -> Copy | None:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 import msgspec
 
+from gtm.health.overrides import resolve_overrides
 from gtm.model.errors import ErrorTrap
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import LedgerWrite
@@ -46,12 +47,22 @@ def fallback_plan(fleet: FleetInputs, key: ServiceKey) -> FallbackPlan:
     return FallbackPlan(_closed_plan(fleet, key), None, "is closed")
 
 
+def _exclusion_reason(fleet: FleetInputs, key: ServiceKey, cluster: str) -> Because:
+    """Tell apart the clusters that must get no traffic, because some outputs keep using the others."""
+    overrides = resolve_overrides(fleet.stored_overrides.get(cluster, ()), str(key), fleet.world.clock)
+    if down := overrides.force_down or overrides.public_down or overrides.east_west_down:
+        return Because(Reason.FORCED_DOWN, {"cluster": cluster, "owner": down.owner, "why": down.reason})
+    policy = fleet.services[key].spec.routing.policy
+    if policy is not None and policy.forbids(cluster, fleet.cluster_views[cluster].region):
+        return Because(Reason.FORBIDDEN, {"cluster": cluster, "policy": "clusters and regions"})
+    return Because(Reason.PLAN_FAILED)
+
+
 def _closed_plan(fleet: FleetInputs, key: ServiceKey) -> ServicePlan:
     spec = fleet.services[key].spec
     reports = fleet.world.services.get(key, Map())
-    because = Because(Reason.PLAN_FAILED)
     names = sorted(involved_clusters(fleet.world, key, fleet.services[key]) & fleet.cluster_views.keys())
-    excluded = tuple(Exclusion(cluster=name, because=because) for name in names)
+    excluded = tuple(Exclusion(cluster=name, because=_exclusion_reason(fleet, key, name)) for name in names)
     return ServicePlan(
         hosts=spec.hosts or reported_hosts(reports),
         routes=tuple(

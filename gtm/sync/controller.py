@@ -29,7 +29,7 @@ from gtm.runtime.waiting import wait_for_event
 from gtm.sync.copies import SyncContext
 from gtm.sync.deletions import Deleter
 from gtm.sync.kubernetes_client import ClusterObjects, ClusterRefused
-from gtm.sync.name_edits import write_name_edits
+from gtm.sync.name_edits import record_held_edits, write_name_edits
 from gtm.sync.object_cache import KindAvailability, ObjectCache, SyncedKind
 from gtm.sync.orphans import with_held_orphans
 from gtm.sync.prunes import Prune, unfinished_prunes
@@ -228,6 +228,8 @@ class SyncController:
         write_results = await self._write(writer, diff)
         written = {key: diff.to_write[key] for key, result in write_results.items() if result.accepted}
         results = write_results | dict(diff.known_results)
+        unwritten = {key: result for key, result in results.items() if key not in written}
+        await record_held_edits(writer, self._source_cluster, unwritten)
         if not is_stale:
             results |= await self._undone_copies(diff)
         self._log_rejected({key: result for key, result in results.items() if result != IN_EFFECT})

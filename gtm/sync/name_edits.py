@@ -5,11 +5,20 @@ The managers count the names of all pending edits together, because sync writes 
 rejected batch one resource at a time.
 """
 
+from collections.abc import Mapping
+
+import structlog
+from msgspec.structs import replace
+
+from gtm.control.writes.sync_copies import copies_of
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.model.ids import DocumentKey
 from gtm.model.sync_record import CONFIRM_DELETION
+from gtm.sync.copies import with_copies
 from gtm.sync.reconcile import IN_EFFECT, JsonObject, ObjectSyncResult, SyncDiff
 from gtm.sync.writer import ResourceWriter
+
+_log = structlog.get_logger()
 
 
 async def write_name_edits(writer: ResourceWriter, diff: SyncDiff) -> dict[DocumentKey, ObjectSyncResult]:
@@ -34,7 +43,28 @@ async def write_name_edits(writer: ResourceWriter, diff: SyncDiff) -> dict[Docum
             message = str(error)
         else:
             return dict.fromkeys(keys, IN_EFFECT)
-    return dict.fromkeys(keys, ObjectSyncResult(accepted=False, reason_code="Refused", message=message))
+    result = ObjectSyncResult(accepted=False, reason_code="Refused", message=message, held_digest=held.digest)
+    return dict.fromkeys(keys, result)
+
+
+async def record_held_edits(
+    writer: ResourceWriter, cluster: str, unwritten: Mapping[DocumentKey, ObjectSyncResult]
+) -> None:
+    """Update the digests in the cluster's copies, from which the managers raise an incident.
+
+    A successful write replaces the copy, and so needs no update.
+    """
+    changed = []
+    for key, result in unwritten.items():
+        copies = copies_of(writer.stored[key]) if key in writer.stored and not result.accepted else {}
+        if cluster in copies and copies[cluster].held_edit != result.held_digest:
+            copies[cluster] = replace(copies[cluster], held_edit=result.held_digest)
+            changed.append(with_copies(writer.stored[key], copies))
+    try:
+        if changed:
+            await writer.apply(changed)
+    except (ConfigError, GuardRefused) as error:
+        _log.warning("held_edit_not_recorded", reason=str(error).partition("\n")[0])
 
 
 def _name_settings(resource: JsonObject | None) -> object:

@@ -50,6 +50,8 @@ class ObjectSyncResult:
     """For a conflict, whether the version in effect is another cluster's copy."""
     awaits_zone: bool = False
     """For a rejection, whether a zone's `namespaces` cause it. The zone's change may not have synced yet."""
+    held_digest: str = ""
+    """For an edit that removes too many DNS names, the digest that confirms it."""
 
 
 IN_EFFECT = ObjectSyncResult(

@@ -13,7 +13,7 @@ from gtm.model.hosts.removals import NameRemoval, held_removal
 from gtm.model.hosts.status import RecordTypesByName
 from gtm.model.ids import DocumentKey, DocumentName, FailedSafetyCheck
 from gtm.model.persistent_map import Map
-from gtm.model.sync_record import COPIES
+from gtm.model.sync_record import recorded_copies
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
 
@@ -66,9 +66,10 @@ def edit_digest(world: World, documents_to_write: Sequence[Document], removal: N
     for document in documents_to_write:
         if document.key in causes:
             stored = world.documents.get(document.key)
-            copies = stored.metadata.annotations.get(COPIES, "") if stored else ""
+            copies = recorded_copies(stored.metadata.annotations) if stored else {}
+            versions = sorted((name, copy.uid, copy.generation, copy.digest) for name, copy in copies.items())
             content = digest_of(document.model_dump(mode="json", by_alias=True))
-            lines.append(f"{document.key} {content} {copies}")
+            lines.append(f"{document.key} {content} {versions}")
     return short_digest(lines)
 
 

@@ -29,7 +29,6 @@ _OUT_OF_ROTATION_REASONS = frozenset(
         Reason.NOT_ACTIVE,
         Reason.UNREACHABLE,
         Reason.FORBIDDEN,
-        Reason.PLAN_FAILED,
     )
 )
 

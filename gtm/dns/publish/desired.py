@@ -81,7 +81,7 @@ class DesiredName:
     is_unresolved: bool = False
     unresolved_hosts: UnresolvedName | None = None
     is_down: bool = False
-    awaits_active_cluster: bool = False
+    reason_to_keep: str = ""
     history: tuple[ClusterRecords, ...] = ()
 
 
@@ -149,7 +149,7 @@ def desired_records(
             service=service,
             is_unresolved=is_unresolved(table, node),
             unresolved_hosts=unresolved.get(name, {}).get(0),
-            awaits_active_cluster=awaits_active_cluster(inputs.plan, service),
+            reason_to_keep=reason_to_keep(inputs.plan, service),
             is_down=not rrsets and is_down(spec, inputs, service),
             history=() if is_weighted else clusters_of_records(table, node, rrsets),
         )
@@ -265,10 +265,16 @@ def is_unresolved(table: AnswerTable, node: Node) -> bool:
     )
 
 
-def awaits_active_cluster(plan: RoutingPlan, service: str) -> bool:
-    """Return whether a single-active service's published records may be newer than its stored record."""
-    active = plan.services[service].active if service in plan.services else msgspec.UNSET
-    return active is not msgspec.UNSET and not (active.change_id and active.is_confirmed)
+def reason_to_keep(plan: RoutingPlan, service: str) -> str:
+    """Return why the plan must not replace a service's published records, or ''."""
+    service_plan = plan.services.get(service)
+    if service_plan is None:
+        return ""
+    active = service_plan.active
+    if active is not msgspec.UNSET and not (active.change_id and active.is_confirmed):
+        return "has no confirmed active cluster"  # The published records may be newer than the stored one.
+    reasons = {entry.because.reason for route in service_plan.routes[:1] for entry in route.excluded}
+    return "belongs to a service that gtm failed to plan" if reasons == {Reason.PLAN_FAILED} else ""
 
 
 def is_down(spec: DnsPublicationSpec, inputs: PublicationInputs, service: str) -> bool:

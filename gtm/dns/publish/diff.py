@@ -266,8 +266,8 @@ def _bounded_history(desired: DesiredName) -> str:
 
 
 def _reason_to_leave(desired: DesiredName, published: Mapping[int, Records], history: str) -> str:
-    if desired.awaits_active_cluster:
-        return "has no confirmed active cluster, so it is left as it is; see `gtm status`"
+    if desired.reason_to_keep:
+        return f"{desired.reason_to_keep}, so it is left as it is; see `gtm status`"
     if desired.is_unresolved and not leads_to_closed_cluster(
         desired.unresolved_hosts, shares_of(published), history
     ):

@@ -40,12 +40,12 @@ from gtm.dns.publish.desired import (
     PublicationInputs,
     PublishedShare,
     WeightedRecords,
-    awaits_active_cluster,
     choose_addresses,
     clusters_of_records,
     is_down,
     is_unresolved,
     publication_table,
+    reason_to_keep,
     steered_shares,
 )
 from gtm.dns.publish.kept_records import leads_to_closed_cluster, rrsets_of
@@ -159,7 +159,7 @@ def endpoint_objects(
             current = _shares_of(endpoints_of(previous)) if hosts else []
             served, closed = hosts.records_to_keep(current, parse_history(history)) if hosts else ((), ())
             is_kept = is_unresolved(table, node) and not leads_to_closed_cluster(hosts, current, history)
-            if is_kept or awaits_active_cluster(inputs.plan, service):
+            if is_kept or reason_to_keep(inputs.plan, service):
                 endpoints = endpoints_of(previous)
             elif served:
                 endpoints = _last_known_endpoints(served, previous_endpoints)

@@ -6,10 +6,15 @@ from unittest.mock import Mock
 import pytest
 from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
 
+from gtm.dns.protocol.name import name_from_text
+from gtm.dns.publish.desired import PublicationInputs, desired_records
+from gtm.dns.publish.diff import apply, compare
+from gtm.dns.publish.external_dns import endpoint_objects, endpoints_of
 from gtm.dns.table import compile_table
 from gtm.dns.zone import parse_zone
 from gtm.incidents.compute import compute_incidents
 from gtm.manager.planning.cycle import Cycle, next_cycle
+from gtm.model.document import DnsPublicationSpec
 from gtm.model.ids import ServiceKey
 from gtm.model.override import Action
 from gtm.model.reason import Reason
@@ -18,8 +23,10 @@ from gtm.routing.explain import explain_service
 from gtm.routing.simulation.scenarios import with_demand
 from gtm.xds.resource import ENDPOINT
 from gtm.xds.snapshot import build_snapshot, check_snapshot
+from tests.support.dns import addresses, ask
 from tests.support.fleet_records import WEB
 from tests.support.gateway_world import service_document
+from tests.unit.dns.compiler.test_headless import ENDPOINTS, NAME, build
 from tests.unit.routing.worlds import override, world
 
 CART = ServiceKey("shop", "cart")
@@ -47,6 +54,11 @@ def break_web(monkeypatch, module, name):
         return original(service, *arguments)
 
     monkeypatch.setattr(module, name, broken)
+
+
+def fail_completely(monkeypatch):
+    for module in (compute, failed_plans):
+        break_web(monkeypatch, module, "plan_service")
 
 
 def planned(state, previous=None):
@@ -81,8 +93,7 @@ def test_a_force_down_takes_effect_for_the_failing_service_and_the_others(monkey
 def test_a_service_without_any_plan_closes(monkeypatch, spec):
     state = fleet(**spec)
     before = planned(state)
-    for module in (compute, failed_plans):
-        break_web(monkeypatch, module, "plan_service")
+    fail_completely(monkeypatch)
     after = planned(state)
     plan = after.plan.services[str(WEB)]
     assert after.plan.services[str(CART)] == before.plan.services[str(CART)]
@@ -118,3 +129,41 @@ def test_a_failure_under_a_shared_limit_leaves_every_service_routed(monkeypatch)
     assert len(result.plan_cache.errors()) == 2
     assert all(route.targets for plan in result.plan.services.values() for route in plan.routes)
     assert compute.replan(result.plan_cache, state).plan == result.plan
+
+
+PUBLICATION = DnsPublicationSpec.model_validate(
+    {"zone": "example.com", "owner": "prod", "dnsEndpoint": {"folder": "/nowhere", "weights": "none"}}
+)
+
+
+def published(plan, records, objects):
+    """Return a provider's records and the DNSEndpoint objects after a publication of the plan."""
+    inputs = PublicationInputs(plan=plan)
+    desired = desired_records(PUBLICATION, inputs).names
+    changes = compare(desired, records, owner_id="prod", registry_label="_gtm").changes
+    written, _ = endpoint_objects("corp", PUBLICATION, PUBLICATION.dns_endpoint, inputs, objects)
+    return apply(records, changes), {name: each.body for name, each in written.items()}
+
+
+def test_a_failed_plan_keeps_published_addresses_unless_a_cluster_must_get_no_traffic(monkeypatch):
+    state, host = fleet(), name_from_text("web.example.com.")
+    before = published(planned(state).plan, {}, {})
+    assert before[0][host]
+    assert endpoints_of(before[1]["corp.web.example.com"])
+    fail_completely(monkeypatch)
+    assert published(planned(state).plan, *before) == before
+
+    forbidden = fleet(routing={"policy": {"forbiddenClusters": ["eu"]}})
+    for closed in (state.evolve(overrides=override(Action.FORCE_DOWN)), forbidden):
+        records, objects = published(planned(closed).plan, *before)
+        assert not records.get(host)
+        assert not endpoints_of(objects["corp.web.example.com"])
+
+
+def test_a_failed_plan_keeps_the_names_of_endpoints_unless_their_cluster_is_forced_down(monkeypatch):
+    fail_completely(monkeypatch)
+    forced = fleet().evolve(overrides=override(Action.FORCE_DOWN))
+    table = build(*ENDPOINTS, routing=planned(forced).plan)
+    assert addresses(ask(table, f"web-0.us.{NAME}")) == addresses(ask(table, NAME)) == ["10.2.0.1"]
+    table = build(*ENDPOINTS, routing=planned(fleet()).plan)
+    assert addresses(ask(table, f"web-0.eu.{NAME}")) == ["10.1.0.1"]

@@ -174,3 +174,30 @@ async def test_a_renamed_zone_keeps_its_hosts_in_dns(fleet):
         "zone2"
     ]
     assert fleet.always_answered() == HOSTS
+
+
+async def held_incidents(fleet):
+    incidents = (await fleet.client.get("status"))["incidents"]
+    return [each for each in incidents if each["kind"] == "deletion-held"]
+
+
+@pytest.mark.parametrize("ending", ["confirmed", "reverted", "replaced by a rejected edit"])
+async def test_a_held_edit_is_an_incident_while_it_waits(fleet, ending):
+    await fleet.export_hosts()
+    fleet.us.set_zone()
+    await fleet.sync(fleet.us, fleet.eu)
+    (incident,) = await held_incidents(fleet)
+    assert "DnsZone/zone" in incident["summary"]
+    assert "of cluster us" in incident["next_step"]
+    records = await fleet.client.get("audit")
+    await fleet.sync()
+    assert (await held_incidents(fleet))[0]["id"] == incident["id"]
+    assert await fleet.client.get("audit") == records
+
+    if ending == "confirmed":
+        await fleet.confirm(fleet.us, incident["next_step"])
+    else:
+        fleet.us.set_zone(clusterHosts=True, **({} if ending == "reverted" else {"ns": "no list"}))
+        await fleet.sync(fleet.us)
+    assert fleet.answered() == ([] if ending == "confirmed" else HOSTS)
+    assert await held_incidents(fleet) == []
