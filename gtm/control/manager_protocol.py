@@ -15,6 +15,7 @@ from gtm.store.protocol import Store
 
 if TYPE_CHECKING:
     from gtm.identity.sources.svid_files import Identity
+    from gtm.routing.compute import PlanCache
 
 
 class Manager(Protocol):
@@ -84,6 +85,19 @@ class StartsGradually(Protocol):
 
     def startup_wait(self) -> str:
         """Return what it waits for, or "" if it is ready."""
+
+
+@runtime_checkable
+class KeepsPlanCache(Protocol):
+    """A process whose planner keeps its intermediate results."""
+
+    @property
+    def plan_cache(self) -> "PlanCache | None": ...
+
+
+def plan_cache_of(manager: object) -> "PlanCache | None":
+    """Return a cache for `replan`, whose result is the same with the cache of any state, or with none."""
+    return manager.plan_cache if isinstance(manager, KeepsPlanCache) else None
 
 
 async def wait_for_revision(manager: Manager, revision: int) -> None:

@@ -58,6 +58,7 @@ from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.settings import witness_timing
 from gtm.monitor.witness.site_reports import SentReport
 from gtm.policy.analysis.ingress_hosts import check_ingress_hosts, rival_claims
+from gtm.routing.compute import PlanCache
 from gtm.runtime.retry import Backoff
 from gtm.runtime.supervision import Task, TaskSupervisor
 from gtm.runtime.telemetry.process import LoopLag
@@ -145,6 +146,10 @@ class PlanningNode(ABC, Generic[NodeSettings]):
     @property
     def plan(self) -> RoutingPlan:
         return self._planner.cycle.plan
+
+    @property
+    def plan_cache(self) -> PlanCache | None:
+        return self._planner.cycle.plan_cache
 
     @property
     def connected(self) -> bool:

@@ -23,7 +23,7 @@ from gtm.control.diagnostics.accepted_risks import (
 from gtm.control.diagnostics.doctor import RULES, DoctorInput, Risk, find_risks, find_suggestions
 from gtm.control.diagnostics.etcd_exposure import EtcdExposure
 from gtm.control.diagnostics.etcd_space import etcd_database_of
-from gtm.control.manager_protocol import Manager, resource_file_of
+from gtm.control.manager_protocol import Manager, plan_cache_of, resource_file_of
 from gtm.control.peer_protocol import peers_of
 from gtm.control.views.outage import etcd_members_of, quorum_facts_of
 from gtm.incidents.peer_nodes import peer_incidents
@@ -128,6 +128,7 @@ class Doctor:
         manager = self._manager
         fleet = DoctorInput(
             world=manager.world,
+            plan_cache=plan_cache_of(manager),
             process_name=manager.name,
             now_s=time.time(),
             heartbeat_s=manager.heartbeat_s,

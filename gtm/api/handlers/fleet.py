@@ -23,7 +23,7 @@ from gtm.api.http.responses import json_response, query_choice, read_body
 from gtm.control.demand.forecaster import expected_demand
 from gtm.control.diagnostics.etcd_space import MonitorsDatabase
 from gtm.control.errors import NotFound
-from gtm.control.manager_protocol import Manager, resource_file_of
+from gtm.control.manager_protocol import Manager, plan_cache_of, resource_file_of
 from gtm.control.views import fleet
 from gtm.control.views.alerts import current_activity, tracker_of
 from gtm.control.views.client_answer import ServesAnswers, with_served_ttl
@@ -51,7 +51,7 @@ from gtm.recovery.plans.readiness.evaluate import fleet_readiness
 from gtm.recovery.plans.readiness.evidence import Observer
 from gtm.recovery.plans.readiness.sites import with_bound_services, with_recoveries
 from gtm.routing import explain
-from gtm.routing.compute import replan
+from gtm.routing.compute import PlanCache, replan
 from gtm.routing.explanation.distances import Distances, explained_plan
 from gtm.routing.simulation import scenarios
 from gtm.routing.simulation.etcd_members import EtcdMembers
@@ -262,11 +262,12 @@ class FleetHandlers:
                 name: {**expected.get(name, {}), **demand.get(name, {})} for name in {*expected, *demand}
             }
         observer, etcd = observer_of(self._manager), await etcd_members_of(self._manager)
+        cache = plan_cache_of(self._manager)
         if lost_cluster_sets:
             return await _stream_loss_forecasts(
-                request, world, lost_cluster_sets, demand, body.within_s, observer, etcd
+                request, world, lost_cluster_sets, demand, body.within_s, observer, etcd, cache
             )
-        return json_response(await asyncio.to_thread(_forecast, world, body, demand, observer, etcd))
+        return json_response(await asyncio.to_thread(_forecast, world, body, demand, observer, etcd, cache))
 
     async def documents(self, request: web.Request) -> web.Response:
         """List the stored resources, optionally filtered by kind, namespace and name."""
@@ -384,13 +385,14 @@ def _forecast(
     assumed_demand: scenarios.RpsByServiceAndSource,
     observer: Observer,
     etcd: EtcdMembers | None = None,
+    plan_cache: PlanCache | None = None,
 ) -> fleet.ApiJsonObject:
     after = scenarios.with_demand(world, assumed_demand) if assumed_demand else world
     if body.cut:
         after = scenarios.without_links(after, body.cut)
     for name in body.drain:
         after = scenarios.with_drain(after, name)
-    planned = replan(None, world)
+    planned = replan(plan_cache, world)
     loss = after_loss(
         after,
         replan(planned.plan_cache, after),
@@ -423,6 +425,7 @@ async def _stream_loss_forecasts(
     time_limit_s: float,
     observer: Observer,
     etcd: EtcdMembers | None,
+    plan_cache: PlanCache | None,
 ) -> web.StreamResponse:
     """Stream the forecast of each loss, one line of a single JSON object each, busiest first.
 
@@ -432,7 +435,7 @@ async def _stream_loss_forecasts(
     deadline = time.monotonic() + time_limit_s
     if assumed_demand:
         world = await asyncio.to_thread(scenarios.with_demand, world, assumed_demand)
-    planned = await asyncio.to_thread(replan, None, world)
+    planned = await asyncio.to_thread(replan, plan_cache, world)
     baseline = await asyncio.to_thread(forecast_baseline, world, planned.plan)
     loads = load_by_cluster(baseline)
     readiness = await asyncio.to_thread(fleet_readiness, world, observer)

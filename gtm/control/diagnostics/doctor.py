@@ -36,7 +36,7 @@ from gtm.model.syntax.humanize import join_names
 from gtm.model.world import World
 from gtm.recovery.plans.readiness.evidence import Observer
 from gtm.recovery.plans.readiness.sites import without_outages_of
-from gtm.routing.compute import ReplanResult, replan
+from gtm.routing.compute import PlanCache, ReplanResult, replan
 from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.routing.simulation.loss_verdict import (
     ETCD_CAUSES,
@@ -91,6 +91,8 @@ class DoctorInput:
     etcd: EtcdMembers | None = None
     """The health of etcd's members. None if the store is at no site, or is unreachable."""
     observes_by_default: bool = False
+    plan_cache: PlanCache | None = None
+    """The planner's cache, which saves a full plan."""
 
     def active_clusters(self) -> dict[str, Cluster]:
         """Return the clusters with an agent that may receive traffic."""
@@ -108,7 +110,7 @@ class DoctorInput:
 
     @cached_property
     def replan_result(self) -> ReplanResult:
-        return replan(None, self.world)
+        return replan(self.plan_cache, self.world)
 
     @cached_property
     def verdicts(self) -> dict[str, LossVerdict]:
@@ -117,9 +119,9 @@ class DoctorInput:
         return {name: self.assess([name]) for name in names if len(names) > 1 and self.is_client_waiting()}
 
     def assess(self, clusters: Sequence[str], sites: Sequence[str] = ()) -> LossVerdict:
-        planned = self.replan_result
+        cache, plan = self.replan_result.plan_cache, self.replan_result.plan
         return assess_loss(
-            planned.plan_cache.fleet, planned.plan, clusters, self.etcd, other_lost_sites=sites
+            cache.fleet, plan, clusters, self.etcd, other_lost_sites=sites, traits=cache.traits
         )
 
     def site_of(self, witness: str) -> str:
@@ -210,7 +212,8 @@ def witnesses(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             return
         clusters = [name for name, cluster in active.items() if cluster.spec.locality.region == region]
         sites = [witness.site for witness in fleet.world.witnesses().values() if witness.region == region]
-        verdict = fleet.assess(clusters, sites)
+        is_one_site = len(clusters) == 1 and set(sites) <= {active[clusters[0]].site}
+        verdict = (is_one_site and fleet.verdicts.get(clusters[0])) or fleet.assess(clusters, sites)
         missing = {
             name: diagnosis
             for name in clusters

@@ -48,9 +48,9 @@ def after_loss(
 
     `is_store_reachable` says whether etcd is reachable.
     """
-    fleet = current_plan.plan_cache.fleet
+    fleet, traits = current_plan.plan_cache.fleet, current_plan.plan_cache.traits
     verdict = assess_loss(
-        fleet, current_plan.plan, lost_clusters, etcd, is_store_reachable=is_store_reachable
+        fleet, current_plan.plan, lost_clusters, etcd, is_store_reachable=is_store_reachable, traits=traits
     )
     undetected = {(gap.service, gap.cluster) for gap in verdict.undetected}
     after = world

@@ -15,11 +15,14 @@ from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import takewhile
 
+import msgspec
+
 from gtm.health.fleet import view_fleet
 from gtm.health.target_quorum import target_voters
 from gtm.health.withdrawal import cluster_ledger_writes
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import RoutingPlan, ServicePlan, SourceKind
+from gtm.routing._equivalent_services import Fingerprints, ServiceTraits, find_equivalents
 from gtm.routing.answered_addresses import clusters_with_kept_addresses
 from gtm.routing.eligibility import build_candidates
 from gtm.routing.inputs.fleet import FleetInputs
@@ -55,10 +58,12 @@ def assess_loss(
     *,
     is_store_reachable: bool = True,
     other_lost_sites: Collection[str] = (),
+    traits: Mapping[ServiceKey, ServiceTraits] | None = None,
 ) -> LossVerdict:
     """Return what would not fail over if these clusters were lost at once, with everything at their sites.
 
     `plan` is the current plan of `fleet`. `etcd` is None if the store is at no site, as with `gtm up`.
+    `traits` of a plan cache save time, and do not change the result.
     """
     world, views = fleet.world, fleet.cluster_views
     lost = sorted(lost_clusters)
@@ -74,7 +79,7 @@ def assess_loss(
         if (service := plan.services.get(str(key))) and service.hosts
         if any(name in service.clusters for name in lost)
     }
-    loss = _Loss(fleet, lost, Survivors(fleet, lost, sites, services), services)
+    loss = _Loss(fleet, lost, Survivors(fleet, lost, sites, services), services, traits or {})
     return loss.verdict(store, _outage(store, is_store_reachable=is_store_reachable))
 
 
@@ -131,8 +136,9 @@ class _Loss:
         lost: Sequence[ClusterName],
         survivors: Survivors,
         services: Mapping[ServiceKey, ServicePlan],
+        traits: Mapping[ServiceKey, ServiceTraits],
     ) -> None:
-        self._fleet = fleet
+        self._fleet, self._traits = fleet, traits
         self._lost, self._survivors, self._services = lost, survivors, services
         self._diagnoser = Diagnoser(fleet, survivors)
         self._cluster_gaps = {
@@ -216,7 +222,9 @@ class _Loss:
             cluster_views=view_fleet(world),
             health_check_voters=target_voters(world),
         )
-        inputs = map(fleet.service_inputs, with_group_members(self._services, fleet.services, fleet.services))
+        equivalents = find_equivalents(Fingerprints(fleet, self._traits), self._services)
+        distinct = [key for key in self._services if key not in equivalents]
+        inputs = map(fleet.service_inputs, with_group_members(distinct, fleet.services, fleet.services))
         members = apply_failover_groups(
             [(each, build_candidates(each)) for each in inputs],
             lambda each: service_endpoints_needed(each, fleet),
@@ -224,6 +232,10 @@ class _Loss:
         plans = {
             each.key: plan_service(each, candidates, _for_dns(fleet, each.key)).plan
             for each, candidates in members
+        }
+        plans |= {
+            key: msgspec.structs.replace(plans[first], hosts=self._services[key].hosts)
+            for key, first in equivalents.items()
         }
         without_quorum = [
             name
