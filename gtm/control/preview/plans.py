@@ -90,6 +90,13 @@ def plan_change(
     )
 
 
+def plan_without(plan: RoutingPlan, resources: Collection[DocumentKey]) -> RoutingPlan:
+    names = {f"{key.namespace}/{key.name}" for key in resources if key.kind == "GlobalService"}
+    foreign_hosts = {name: each for name, each in (plan.foreign_hosts or {}).items() if name not in names}
+    services = {name: each for name, each in plan.services.items() if name not in names}
+    return replace(plan, services=services, foreign_hosts=foreign_hosts or UNSET)
+
+
 def _as_served(world: World, plan: RoutingPlan, observe_by_default: bool) -> PlannedState:
     services = world.global_services()
     observed = {key for key in services if is_observed(world, key, by_default=observe_by_default)}

@@ -10,8 +10,9 @@ from dataclasses import dataclass, replace
 from gtm.control.preview.answers import lost_answers
 from gtm.control.preview.drains import drain_findings
 from gtm.control.preview.losses import Loss
-from gtm.control.preview.plans import PlannedChange, plan_change
+from gtm.control.preview.plans import PlannedChange, plan_change, plan_without
 from gtm.control.writes.active_records import plan_active_records
+from gtm.control.writes.bystanders import without_bystanders
 from gtm.control.writes.findings import gateway_use_of, resource_findings
 from gtm.control.writes.proposed_state import only_services, states_around
 from gtm.model.document import DestinationRule, Document, VirtualService
@@ -46,7 +47,10 @@ def preview(
     `current_plan` is the plan of `world`, if the caller has it. `observe_by_default` is the
     manager's `mode: observe`.
     """
-    before, after = states_around(world, documents_to_write, keys_to_delete)
+    affected = without_bystanders(world, documents_to_write, keys_to_delete)
+    if current_plan is not None:
+        current_plan = plan_without(current_plan, world.documents.keys() - affected.documents.keys())
+    before, after = states_around(affected, documents_to_write, keys_to_delete)
     records = plan_active_records(before, documents_to_write, keys_to_delete).records
     after = after.evolve(active=after.active.update(records))
     change = plan_change(before, after, current_plan, observe_by_default=observe_by_default)

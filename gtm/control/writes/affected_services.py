@@ -8,6 +8,7 @@ follows the same hosts, selectors and conflicts as the gateways.
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import TypeVar
 
+from gtm.control.writes.bystanders import without_bystanders
 from gtm.control.writes.proposed_state import changes_behavior, states_around
 from gtm.model.affected_services import AffectedServices
 from gtm.model.document import (
@@ -50,6 +51,7 @@ def affected_services(
     namespaces = {key.namespace for key in keys if key.kind in _NAMESPACE_KINDS}
     if ROOT_NAMESPACE in namespaces or any(key.kind in _FLEET_KINDS for key in keys):
         return AffectedServices(fleet=True)
+    world = without_bystanders(world, written, keys_to_delete)
     before, after = states_around(world, written, keys_to_delete)
     services = _differing(before.global_services(), after.global_services())
     for state in (before, after):

@@ -5,10 +5,10 @@ It builds only the services that the change affects, and those that EnvoyFilters
 already stored rejects no change, so one team's mistake never blocks another team or a fix.
 """
 
-import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 
+from gtm.control.writes.bystanders import NAME, without_bystanders, words_of
 from gtm.control.writes.proposed_state import changes_behavior, only_services, states_around
 from gtm.model.document import DestinationRule, Document, EnvoyFilter, GlobalService
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
@@ -35,7 +35,6 @@ _KINDS_THAT_NAME_SERVICES = frozenset(
 )
 _KINDS_ACROSS_NAMESPACES = frozenset({"Gateway", "ReferenceGrant"})
 """Any other kind selects services in its own namespace, or in all if it is in none or in the root."""
-_NAME = re.compile(r"[a-z0-9*][a-z0-9_./-]*")
 _MAX_DELETIONS_TO_BLAME = 20
 
 
@@ -56,7 +55,7 @@ def check_gateway_config(
     )
     if not may_add_errors or all(key.kind in _KINDS_WITHOUT_GATEWAY_CONFIG for key in keys):
         return []
-    before, after = states_around(world, written, keys_to_delete)
+    before, after = states_around(without_bystanders(world, written, keys_to_delete), written, keys_to_delete)
     services = _services_to_build(before, after, keys)
     found = gateway_findings(only_services(after, services))
     if found:
@@ -66,7 +65,8 @@ def check_gateway_config(
     found |= _dropped_restrictions(before, after, found, written_names)
     of_others = [finding for finding in found.values() if finding.document not in written_names]
     if any(finding.severity is Severity.ERROR for finding in of_others):
-        stored = gateway_findings(before)  # A service that was not built may have the same error.
+        # A service that was not built may have the same error.
+        stored = gateway_findings(states_around(world, (), ())[0])
     return [
         replace(finding, severity=Severity.WARNING) if is_restore else finding
         for identity, finding in found.items()
@@ -130,7 +130,7 @@ def _services_to_build(before: World, after: World, changed_keys: Collection[Doc
         for key in changed_keys
         if (document := state.documents.get(key)) and key.kind not in _KINDS_WITHOUT_GATEWAY_CONFIG
     ]
-    names_by_filter = {key: _words(document) for key, document in after.documents_of(EnvoyFilter).items()}
+    names_by_filter = {key: words_of(document) for key, document in after.documents_of(EnvoyFilter).items()}
     changed_names = {name for document in changed for name in _referable_names(document)}
     namespaces = {key.namespace for key, names in names_by_filter.items() if changed_names & names}
     named, short_names = set[str]().union(*names_by_filter.values()), set[str]()
@@ -142,7 +142,7 @@ def _services_to_build(before: World, after: World, changed_keys: Collection[Doc
         ):
             namespaces.add(ROOT_NAMESPACE)
         elif document.key.kind in _KINDS_THAT_NAME_SERVICES:
-            short_names |= _words(document)
+            short_names |= words_of(document)
         else:
             namespaces.add(document.key.namespace or ROOT_NAMESPACE)
     if ROOT_NAMESPACE in namespaces:
@@ -155,17 +155,12 @@ def _services_to_build(before: World, after: World, changed_keys: Collection[Doc
     }
 
 
-def _words(document: Document) -> set[str]:
-    """Return every word that may be the name of a service, a host or an Envoy resource."""
-    return set(_NAME.findall(document.spec.model_dump_json().lower()))
-
-
 def _referable_names(document: Document) -> Iterator[str]:
     """Yield the names by which a patch can refer to a service, or to what an EnvoyFilter adds."""
     if isinstance(document, GlobalService):
         yield from _names_of(document)
     for patch in document.spec.config_patches if isinstance(document, EnvoyFilter) else ():
-        yield from _NAME.findall(str((patch.patch.value or {}).get("name", "")).lower())
+        yield from NAME.findall(str((patch.patch.value or {}).get("name", "")).lower())
 
 
 def _names_of(service: GlobalService) -> tuple[str, ...]:

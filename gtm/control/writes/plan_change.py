@@ -20,7 +20,6 @@ from gtm.dns.zones.size_limits import check_zone_sizes
 from gtm.model.document import DnsPublication, Document, GlobalService, Witness
 from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey
-from gtm.model.persistent_map import Map
 from gtm.model.world import World
 from gtm.policy import diff, load
 from gtm.policy.finding import Finding, Severity, finding_on
@@ -112,8 +111,11 @@ def prepare(
     new_world = with_changes_applied(world, documents, keys_to_delete)
     current_documents = world.documents
     merged = new_world.documents
-    stored = [document for document in current_documents.values() if not is_implied(document)]
-    proposed = [document for document in merged.values() if not is_implied(document)]
+    keys = {*keys_to_delete, *(document.key for document in documents)}
+    stored, proposed = (
+        [each for each in map(state.get, keys) if each is not None and not is_implied(each)]
+        for state in (current_documents, merged)
+    )
     changes = diff.diff(stored, proposed)
     unchanged = sorted(
         document.key for document in documents if current_documents.get(document.key) == document
@@ -199,8 +201,11 @@ def _listener_drain_warnings(stored_world: World, new_world: World) -> list[Find
 def with_changes_applied(
     world: World, documents: Iterable[Document], keys_to_delete: Collection[DocumentKey] = ()
 ) -> World:
-    remaining = {key: document for key, document in world.documents.items() if key not in keys_to_delete}
-    return world.evolve(documents=Map(remaining | {document.key: document for document in documents}))
+    changed = world.documents.mutate()
+    for key in keys_to_delete:
+        changed.pop(key, None)
+    changed.update({document.key: document for document in documents})
+    return world.evolve(documents=changed.finish())
 
 
 def _is_in_observe_mode(document: Document) -> bool:

@@ -264,6 +264,8 @@ def destination_rules_unread(resources: DocumentSet) -> Iterator[Finding]:
 
     Only services with strategy istioLocality and no settings of their own use that setting.
     """
+    if not resources.destination_rules:
+        return
     for rule, path, message, hint in find_unused_rules(
         resources.destination_rules, _with_external_services(resources)
     ):
@@ -282,6 +284,8 @@ def destination_rules_unfit(resources: DocumentSet) -> Iterator[Finding]:
 
 def traffic_rules_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports routes with unknown hosts or subsets, conflicting hosts, or matches that no request reaches."""
+    if not resources.has_routes:
+        return
     merged_routes = [merged.document for merged in merge_all_delegates(resources.virtual_services)]
     routes = [*merged_routes, *resources.gateway_routes]
     services = _with_external_services(resources)

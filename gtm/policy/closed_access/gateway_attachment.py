@@ -65,6 +65,8 @@ def find_unknown_selectors(resources: DocumentSet) -> Iterator[ClosedAccess]:
 
 def find_routes_without_gateway(resources: DocumentSet) -> Iterator[ClosedAccess]:
     """Find routes that get no public clients of another namespace's service, for lack of a Gateway."""
+    if not resources.has_routes:
+        return
     routes, services, index = _index(resources)
     for route in routes:
         named = gateway_names_of(route)

@@ -3,6 +3,7 @@
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 
 from gtm.model.document import (
     AuthorizationPolicy,
@@ -56,7 +57,7 @@ class GatewayUse:
     listeners_without_https: ListenersWithoutHttps = frozenset()
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
+@dataclass(frozen=True, kw_only=True)
 class DocumentSet:
     """All resources by kind, oldest first."""
 
@@ -89,10 +90,14 @@ class DocumentSet:
     plugins: Sequence[WasmPlugin] = ()
     gateway_use: GatewayUse = GatewayUse()
 
-    @property
-    def target_clusters(self) -> set[str]:
+    @cached_property
+    def target_clusters(self) -> frozenset[str]:
         """The clusters that any service names in its `targets`."""
-        return {target.cluster for service in self.services for target in service.spec.targets or ()}
+        return frozenset(target.cluster for service in self.services for target in service.spec.targets or ())
+
+    @property
+    def has_routes(self) -> bool:
+        return bool(self.virtual_services or self.gateway_routes or self.connection_routes)
 
     @property
     def client_map(self) -> ClientMap | None:
@@ -104,7 +109,7 @@ class DocumentSet:
         """The clusters that are ranked with their name as their region, for lack of a Cluster resource."""
         if self.client_map is None or not self.client_map.spec.locates_sites:
             return set()
-        return self.target_clusters - self.clusters.keys()
+        return set(self.target_clusters) - self.clusters.keys()
 
     @property
     def clusters_with_agents(self) -> list[Cluster]:
@@ -112,8 +117,8 @@ class DocumentSet:
         with_targets = self.target_clusters
         return [cluster for name, cluster in self.clusters.items() if name not in with_targets]
 
-    @property
-    def all_clusters(self) -> dict[str, Cluster]:
+    @cached_property
+    def all_clusters(self) -> Mapping[str, Cluster]:
         """All clusters as routing sees them. One with targets needs no resource and need not join."""
         clusters = dict(self.clusters)
         for name in self.target_clusters:
@@ -132,18 +137,21 @@ class DocumentSet:
         """The settings of the WorkloadIdentity that is in effect, if any."""
         return read_workload_trust(next(iter(self.workload_identities), None), self.clusters.values())
 
-    @property
-    def proxied(self) -> list[GlobalService]:
+    @cached_property
+    def proxied(self) -> Sequence[GlobalService]:
         """The services that gateways serve. A service without ports exists only in DNS."""
         return [service for service in self.services if service.spec.ports]
 
 
 def build_document_set(documents: Sequence[Document]) -> DocumentSet:
     """Group resources by kind. `documents` must be sorted oldest first."""
+    services = [doc for doc in documents if isinstance(doc, GlobalService)]
+    # Most resources are services, and `isinstance` is slow for a pydantic model of another class.
+    documents = [doc for doc in documents if not isinstance(doc, GlobalService)]
     return DocumentSet(
         clusters={doc.metadata.name: doc for doc in documents if isinstance(doc, Cluster)},
         witnesses={doc.metadata.name: doc for doc in documents if isinstance(doc, Witness)},
-        services=[doc for doc in documents if isinstance(doc, GlobalService)],
+        services=services,
         zones=[doc for doc in documents if isinstance(doc, DnsZone)],
         client_maps=[doc for doc in documents if isinstance(doc, ClientMap)],
         region_tables=[doc for doc in documents if isinstance(doc, RegionTable)],

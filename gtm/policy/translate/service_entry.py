@@ -45,7 +45,10 @@ def translate_service_entries(
     `entries` must be sorted oldest first. A TLS port becomes HTTP if `rules` configure TLS origination for
     it.
     """
-    owned_hosts, entries, rules = _service_keys_by_host(services), tuple(entries), tuple(rules)
+    entries, rules = tuple(entries), tuple(rules)
+    if not entries:
+        return {}
+    owned_hosts = _service_keys_by_host(services)
     entries += tuple(entry for _, entry in _entries_below_wildcards(entries, owned_hosts, rules))
     ports: dict[ServiceKey, dict[int, EntryPortPart]] = {}
     endpoints: dict[ServiceKey, dict[int, ExternalEndpoints]] = {}
@@ -189,6 +192,8 @@ def check_service_entries(
     entries: Sequence[ServiceEntry], services: Sequence[GlobalService]
 ) -> Iterator[tuple[Severity, ServiceEntry, str, str, str]]:
     """Report hosts and ports that are already taken. `entries` and `services` must be sorted oldest first."""
+    if not entries:
+        return
     owners = _service_keys_by_host(services)
     external = translate_service_entries(entries, services)
     gateway_ports = port_owners([*services, *external.values()])

@@ -1,0 +1,233 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Leaves out the services that a change cannot affect, so that checking it does not translate them. Pure.
+
+Invariant: the DNS answers and the gateway settings of the remaining services are the same with and without
+the bystanders, both before and after the change, and those of the bystanders do not change.
+
+Services and routes are connected if they share a name, a host, a gateway port or a failover group. A false
+connection costs only time. If a resource can apply to services that it does not name, none is left out.
+"""
+
+import re
+from collections import defaultdict, deque
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from weakref import ref
+
+from gtm.model.document import (
+    AllDownFallback,
+    DestinationRule,
+    Document,
+    EnvoyFilter,
+    GlobalService,
+    GRPCRoute,
+    HTTPRoute,
+    ServiceEntry,
+    TCPRoute,
+    TLSRoute,
+    VirtualService,
+)
+from gtm.model.ids import DocumentKey, ServiceKey
+from gtm.model.persistent_map import Map
+from gtm.model.world import World
+from gtm.policy.index.hosts import hosts_of
+
+_ROUTES = (VirtualService, HTTPRoute, GRPCRoute, TCPRoute, TLSRoute)
+NAME = re.compile(r"[a-z0-9*][a-z0-9_./-]*")
+_JSON_ESCAPE = re.compile(r"\\[nrt]")
+_Links = list[tuple[DocumentKey, Collection[str]]]
+"""The names through which each version of a resource is connected to others."""
+_last_result = deque[tuple[Sequence[ref[object]], object, set[DocumentKey]]](maxlen=1)
+"""The tables, the change and the bystanders of the last call. Three checks of one change ask in turn."""
+
+
+def without_bystanders(
+    world: World, documents_to_write: Sequence[Document], keys_to_delete: Collection[DocumentKey]
+) -> World:
+    """Return the state without the services and routes that have no connection to a change."""
+    tables = world.documents, world.services, world.stored_services or world.services
+    change = list(documents_to_write), set(keys_to_delete)
+    for known_tables, known_change, omitted in _last_result.copy():  # another thread may append
+        if (
+            all(known() is table for known, table in zip(known_tables, tables, strict=True))
+            and known_change == change
+        ):
+            return _without(world, omitted)
+    omitted = _find_bystanders(world, *change)
+    _last_result.append(([ref(table) for table in tables], change, omitted))
+    return _without(world, omitted)
+
+
+def _find_bystanders(
+    world: World, documents_to_write: Sequence[Document], keys_to_delete: Collection[DocumentKey]
+) -> set[DocumentKey]:
+    changed = {*(document.key for document in documents_to_write), *keys_to_delete}
+    versions = [*documents_to_write, *filter(None, map(world.documents.get, changed))]
+    routes = world.documents_of(*_ROUTES, DestinationRule)
+    if (
+        world.documents_of(EnvoyFilter)
+        or not all(map(_names_its_services, versions))
+        or not all(isinstance(each, DestinationRule) or _names_its_services(each) for each in routes.values())
+    ):
+        return set()
+    services = world.documents_of(GlobalService)
+    resources = [*services.items(), *routes.items(), *((each.key, each) for each in documents_to_write)]
+    needed = _always_needed(world, services, changed)
+    if routes or any(isinstance(each, _ROUTES) for each in versions):
+        # Gateways attach a host without a backend to the first HTTP service.
+        http = [key for key, each in resources if isinstance(each, GlobalService) and _is_http(each)]
+        if not http or min(http) in changed:
+            return set()
+        needed.add(min(http))
+    links, names = _links(world, resources)
+    kept = _connected(links, needed | changed, names)
+    return {key for key, each in links if each and key not in kept}
+
+
+def words_of(document: Document) -> set[str]:
+    """Return every word that may be the name of a service, a host or an Envoy resource."""
+    return set(NAME.findall(_JSON_ESCAPE.sub(" ", document.spec.model_dump_json()).lower()))
+
+
+def _names_its_services(document: Document) -> bool:
+    """A route without hosts, such as a delegate, can apply to any service."""
+    if isinstance(document, _ROUTES):
+        hosts = hosts_of(document)
+        return bool(hosts) and "*" not in "".join(hosts)
+    if isinstance(document, DestinationRule):
+        return "*" not in document.spec.host
+    return isinstance(document, GlobalService) and "*" not in "".join(document.spec.hosts)
+
+
+def _is_http(service: GlobalService) -> bool:
+    return bool(service.spec.ports) and service.spec.ports[0].is_http
+
+
+def _always_needed(
+    world: World, services: Mapping[DocumentKey, Document], changed: Collection[DocumentKey]
+) -> set[DocumentKey]:
+    """Return the services with wildcard or reported hosts, and one for each cluster that targets define."""
+    needed = {
+        DocumentKey("GlobalService", *key)
+        for reports in (world.services, world.stored_services or Map())
+        for key, by_cluster in reports.items()
+        for report in by_cluster.values()
+        if report.hosts
+    }
+    by_cluster: dict[str, DocumentKey] = {}
+    for key, service in services.items():
+        if isinstance(service, GlobalService) and key not in changed:
+            if not _names_its_services(service):
+                needed.add(key)
+            for target in service.spec.targets or ():
+                by_cluster.setdefault(target.cluster, key)
+    return needed.union(by_cluster.values())
+
+
+def _links(world: World, resources: Sequence[tuple[DocumentKey, Document]]) -> tuple[_Links, set[str]]:
+    """Return the links, and the names that resources of other kinds use."""
+    services = [(key, each) for key, each in resources if isinstance(each, GlobalService)]
+    keys = {(key.namespace, key.name) for key, _ in services}.union(world.services)
+    origins = {zone.spec.origin.rstrip(".") for zone in world.dns_zones()}
+    origins.update(each.spec.zone.rstrip(".") for each in world.dns_publications())
+    # A record can refer to a name relative to any origin, so only its first label is certain.
+    in_zones = {word.partition(".")[0] for zone in world.dns_zones() for word in words_of(zone)}
+    hosts = [_hosts(world, key, service) for key, service in services]
+    known = set[str]().union(*hosts)
+    used = origins | {name for namespace, name in keys if _is_undeclared(world, namespace, name)}
+    links: _Links = []
+    for (key, service), own in zip(services, hosts, strict=True):
+        names = [key.name, *own, *_shared_settings(key, service)]
+        for host in own:
+            for name in _with_parents(host, origins):
+                label, _, rest = name.partition(".")
+                if label in in_zones:
+                    used.add(name)
+                if label in in_zones or name in known:
+                    names.append(name)
+                if (rest.partition(".")[0], label) in keys:
+                    names.append(label)
+        links.append((key, names))
+    routes = [(key, each) for key, each in resources if isinstance(each, _ROUTES)]
+    external = [each for each in world.documents_of(ServiceEntry).values() if isinstance(each, ServiceEntry)]
+    used.update(_with_labels(host for entry in external for host in entry.spec.hosts))
+    used.update(f"port {port.number}" for entry in external for port in entry.spec.ports)
+    known.update(used, (name for _, name in keys), *(hosts_of(route) for _, route in routes))
+    links += [(key, known & _with_labels(words_of(route))) for key, route in routes]
+    links += [
+        (key, known & _with_labels([rule.spec.host]))
+        for key, rule in resources
+        if isinstance(rule, DestinationRule) and _names_its_services(rule)
+    ]
+    return links, used
+
+
+def _is_undeclared(world: World, namespace: str, name: str) -> bool:
+    return ("GlobalService", namespace, name) not in world.documents
+
+
+def _hosts(world: World, key: DocumentKey, service: GlobalService) -> Sequence[str]:
+    """Return the hosts of a service, and the names to which its answers can refer."""
+    spec = service.spec
+    hosts = list(spec.hosts)
+    if not hosts:
+        reports = world.services.get(ServiceKey(key.namespace, key.name), Map())
+        hosts += [host for report in reports.values() for host in report.hosts]
+    hosts += [target.name for target in spec.targets or () if target.cname or _is_host_name(target.name)]
+    if isinstance(fallback := spec.routing.all_down, AllDownFallback) and fallback.cname:
+        hosts.append(fallback.cname)
+    return [host.rstrip(".").lower() for host in hosts]
+
+
+def _is_host_name(address: str) -> bool:
+    return ":" not in address and not address.replace(".", "").isdigit()
+
+
+def _shared_settings(key: DocumentKey, service: GlobalService) -> Iterator[str]:
+    if service.spec.group:
+        yield f"group {key.namespace}/{service.spec.group}"
+    for port in service.spec.ports:
+        if number := port.dedicated_gateway_port:
+            yield f"port {number}"
+
+
+def _with_parents(host: str, origins: Collection[str]) -> Iterator[str]:
+    """A name makes its parents exist in DNS, which keeps a wildcard from answering for them."""
+    while "." in host and host not in origins:
+        yield host
+        host = host.partition(".")[2]
+
+
+def _with_labels(hosts: Iterable[str]) -> set[str]:
+    """Add the first label of each host, because every internal name of a service starts with its name."""
+    return {name for host in hosts for name in (host.rstrip("."), host.partition(".")[0])}
+
+
+def _connected(links: _Links, keys: Collection[DocumentKey], names: Collection[str]) -> set[DocumentKey]:
+    """Return `keys`, and the resources that are connected to them or to `names`."""
+    by_name, by_key = defaultdict[str, list[DocumentKey]](list), defaultdict[DocumentKey, list[str]](list)
+    for key, linked in links:
+        by_key[key] += linked
+        for name in linked:
+            by_name[name].append(key)
+    found = set[DocumentKey]()
+    pending = [*keys, *(key for name in names for key in by_name.pop(name, ()))]
+    while pending:
+        found.add(key := pending.pop())
+        pending += [other for name in by_key.pop(key, ()) for other in by_name.pop(name, ())]
+    return found
+
+
+def _without(world: World, omitted: Collection[DocumentKey]) -> World:
+    if not omitted:
+        return world
+    services = {(key.namespace, key.name) for key in omitted if key.kind == "GlobalService"}
+    reports, stored = (
+        Map({key: each for key, each in table.items() if key not in services})
+        for table in (world.services, world.stored_services or Map())
+    )
+    return world.evolve(
+        documents=Map({key: each for key, each in world.documents.items() if key not in omitted}),
+        created=Map({key: each for key, each in world.created.items() if key not in omitted}),
+        services=reports,
+        stored_services=None if world.stored_services is None else stored,
+    )
