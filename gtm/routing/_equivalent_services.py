@@ -15,6 +15,7 @@ from gtm.model.document import GlobalServiceSpec
 from gtm.model.errors import ErrorTrap
 from gtm.model.ids import ServiceKey
 from gtm.model.report import ServiceReport
+from gtm.model.vote import TargetVotes
 from gtm.routing.impairments import needs_review
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.inputs.service import valid_counts
@@ -63,7 +64,8 @@ class Fingerprints:
         if (ledger is not None and ledger.impaired) or (key in world.signals and self._reads_signals(key)):
             return None
         votes = world.target_votes.get(key)
-        return traits.settings, traits.health, _encode((ledger, None if votes is None else dict(votes)))
+        results = None if votes is None else {name: _without_hosts(vote) for name, vote in votes.items()}
+        return traits.settings, traits.health, _encode((ledger, results))
 
     def _reads_signals(self, key: ServiceKey) -> bool:
         """Return whether signals can affect the ledger write: by a panic, an overload or a gray failure."""
@@ -98,6 +100,10 @@ def find_equivalents(
             if first != key:
                 equivalents[key] = first
     return equivalents
+
+
+def _without_hosts(votes: TargetVotes) -> TargetVotes:
+    return msgspec.structs.replace(votes, hosts=msgspec.UNSET) if votes.hosts else votes
 
 
 def _settings(spec: GlobalServiceSpec) -> str:

@@ -14,7 +14,7 @@ from gtm.model.persistent_map import Map
 from gtm.model.report import Exposure
 from gtm.model.signals import Signal
 from gtm.routing import compute
-from gtm.routing.simulation.scenarios import apply_ledger_writes
+from gtm.routing.simulation.scenarios import apply_ledger_writes, mark_cluster_lost, settle_and_plan
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.fold import fold_batch
@@ -137,12 +137,30 @@ _changes = st.tuples(
 @settings(max_examples=tries(150), deadline=None, suppress_health_check=[HealthCheck.too_slow])
 @given(with_similar_services(), st.lists(_changes, min_size=1, max_size=4))
 def test_shared_incremental_and_separate_plans_are_equal(world, changes):
-    cache = None
+    cache = lagging = None
     for elapsed_s, new_report in changes:
         incremental, shared = compute.replan(cache, world), compute.compute_plan(world)
         with patch.object(compute, "find_equivalents", return_value={}):
             assert (incremental.plan, incremental.writes) == shared == compute.compute_plan(world)
         assert incremental.plan_cache.digest() == shared[0].digest()
+        batched = compute.replan(lagging, world, max_rebalanced_services=0)
+        assert set(map(repr, batched.writes)) <= set(map(repr, shared[1]))
+        lagging = batched.plan_cache
+        completed = compute.replan(lagging, world)
+        assert (completed.plan, completed.writes) == shared
         world, cache = apply_ledger_writes(world, incremental.writes), incremental.plan_cache
         services = {key: old.set(*new_report) for key, old in world.services.items()} if new_report else {}
         world = world.evolve(clock=world.clock + elapsed_s, services=world.services.update(services))
+
+
+@settings(max_examples=tries(200), deadline=None, suppress_health_check=[HealthCheck.too_slow])
+@given(worlds(), st.sampled_from(NAMES), st.data())
+def test_no_removal_is_deferred(world, name, data):
+    world = settle_and_plan(None, world)[0]
+    cache = compute.replan(None, world).plan_cache
+    reported = world.services.get(WEB, Map()).set(name, data.draw(reports(name)))
+    for after in (mark_cluster_lost(world, name), world.evolve(services=world.services.set(WEB, reported))):
+        at_once = compute.replan(cache, after, max_rebalanced_services=0).plan.services[str(WEB)]
+        for route in compute.compute_plan(after)[0].services[str(WEB)].routes:
+            if name in {each.cluster for each in route.excluded}:
+                assert name not in at_once.route(route.source).weights

@@ -5,7 +5,7 @@ Sets whose inputs are unchanged are reused from the previous table. gtm.dns.tabl
 """
 
 import dataclasses
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Hashable, Iterable, Mapping, Sequence
 from functools import lru_cache
 from ipaddress import ip_address
 from operator import attrgetter
@@ -54,6 +54,7 @@ _RoutesByLocality = Sequence[Route | None]
 
 
 _steering_settings = attrgetter("affinity_prefixlens", "answers_partial_family", "fails_open", "multivalue")
+_answer_settings = attrgetter("ttl_s", "max_answers", "fallback_addresses", "fallback_cname")
 
 
 class _RouteReasons(NamedTuple):
@@ -107,9 +108,10 @@ def compile_steered_sets(
     inputs = TableInputs(
         localities.names, gateway_addresses, plan.services, services, steered, stale_clusters
     )
+    compiler = _SharingCompiler(inputs)
     for service in to_compile:
         if service in plan.services:
-            steered[service] = _compile_service(service, inputs)
+            steered[service] = compiler.compile(service)
         else:
             steered.pop(service, None)
     return inputs
@@ -160,9 +162,32 @@ def _gateway_addresses(verdict: ClusterVerdict) -> dict[str, dict[int, tuple[byt
     }
 
 
-def _compile_service(service: str, inputs: TableInputs) -> ServiceSteeredSets:
-    service_plan = inputs.plans[service]
-    sets, warnings = service_sets(service, inputs)
+class _SharingCompiler:
+    """Compiles once for all services that the planner gave the same routes and clusters."""
+
+    def __init__(self, inputs: TableInputs) -> None:
+        self._inputs = inputs
+        self._compiled: dict[Hashable, tuple[str, dict[int, SteeredSet], ServiceSteeredSets]] = {}
+
+    def compile(self, service: str) -> ServiceSteeredSets:
+        plan, settings = self._inputs.plans[service], self._inputs.services.get(service, DEFAULT_SERVICE_DNS)
+        key = id(plan.routes), id(plan.clusters), _answer_settings(plan), _steering_settings(settings)
+        if key not in self._compiled:
+            sets, warnings = service_sets(service, self._inputs)
+            result = _encode_service(plan, self._inputs, sets, warnings)
+            self._compiled[key] = service, sets, result
+            return result
+        first, sets, result = self._compiled[key]
+        renamed = {rtype: msgspec.structs.replace(each, service=service) for rtype, each in sets.items()}
+        return result._replace(
+            encoded_sets=encode_families(renamed),
+            warnings=tuple([service + warning.removeprefix(first) for warning in result.warnings]),
+        )
+
+
+def _encode_service(
+    service_plan: ServicePlan, inputs: TableInputs, sets: Mapping[int, SteeredSet], warnings: tuple[str, ...]
+) -> ServiceSteeredSets:
     cname_targets = [
         service_plan.fallback_cname,
         *(name for cluster in service_plan.clusters.values() for name in cluster.cnames or ()),

@@ -22,7 +22,7 @@ from gtm.routing.compute import PlanCache, replan
 SMALL_CHANGE_LIMIT = 10
 """Maximum number of services in a small change."""
 REBALANCE_BATCH = 16
-"""How many services one cycle replans for new costs or demand. A failure waits for at most two batches."""
+"""How many optimized services that lose no cluster one cycle replans. A removal waits for two batches."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -46,7 +46,7 @@ class Cycle:
 
     @property
     def is_rebalancing(self) -> bool:
-        """Whether some services still wait to be replanned for new costs or demand."""
+        """Whether some services still wait to be replanned. None of them lacks a removal."""
         return self.plan_cache is not None and bool(self.plan_cache.deferred_services)
 
     @property
@@ -110,11 +110,26 @@ def affects_data_planes(before: Cycle, after: Cycle) -> bool:
     """
     if not _same_config(before, after):
         return True
-    old, new = before.world.services, after.world.services
-    if any(_lost_capacity(old[key], new[key]) for key in changed_keys(new, old) if key in old and key in new):
+    if _has_lost_endpoints(before.world, after.world):
         return True
     old_plans, new_plans = before.plan.services, after.plan.services
     return any(_routing_changed(old_plans[key], new_plans[key]) for key in changed_keys(new_plans, old_plans))
+
+
+def may_remove_clusters(before: World, after: World) -> bool:
+    """Return whether a cluster's health, an override or a loss of endpoints may take a cluster out."""
+    return (
+        before.cluster_ledgers is not after.cluster_ledgers
+        or before.overrides is not after.overrides
+        or _has_lost_endpoints(before, after)
+    )
+
+
+def _has_lost_endpoints(before: World, after: World) -> bool:
+    old, new = before.services, after.services
+    return any(
+        _lost_capacity(old[key], new[key]) for key in changed_keys(new, old) if key in old and key in new
+    )
 
 
 def is_small_step(before: Cycle | None, after: Cycle) -> bool:

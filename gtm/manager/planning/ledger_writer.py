@@ -6,7 +6,8 @@ Writes that are offered together share transactions, and none of them loses beca
 """
 
 import asyncio
-from collections.abc import Iterable, Iterator, Sequence
+import time
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from typing import NamedTuple
 
@@ -16,6 +17,7 @@ from prometheus_client import CollectorRegistry, Counter
 from gtm.health.liveness import ClockAdvance
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ledger import LedgerWrite
+from gtm.runtime.retry import Backoff
 from gtm.runtime.supervision import log_and_suppress
 from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import codec, keys
@@ -26,6 +28,8 @@ _log = structlog.get_logger()
 _MAX_COMPARES = 128
 """etcd's default limit for the compares of a transaction, and for its operations."""
 _MAX_BYTES = 512 * 1024
+_WATCH_WAIT_PER_WRITE_S = 0.01
+"""How long a lost transaction waits for the watch to show which of its writes have lost."""
 
 
 class _EncodedWrite(NamedTuple):
@@ -34,9 +38,18 @@ class _EncodedWrite(NamedTuple):
 
 
 class LedgerWriter:
-    """Keeps at most one write in flight per key, and queues only the latest proposal behind it."""
+    """Keeps at most one write in flight per key, and queues only the latest proposal behind it.
 
-    def __init__(self, store: Store, registry: CollectorRegistry) -> None:
+    `is_outdated` returns whether the watch has already shown that a write would lose.
+    """
+
+    def __init__(
+        self,
+        store: Store,
+        registry: CollectorRegistry,
+        is_outdated: Callable[[LedgerWrite], bool] = lambda _: False,
+    ) -> None:
+        self._is_outdated = is_outdated
         self._store = store
         self._tasks: set[asyncio.Task[None]] = set()
         self._in_flight: dict[str, LedgerWrite | ClockAdvance] = {}
@@ -89,10 +102,29 @@ class LedgerWriter:
         result = "failed"
         with log_and_suppress("fact_not_recorded", key=transaction[0].write.key):
             result = await self._commit(transaction)
-        if len(transaction) > 1 and result in ("lost", "refused"):
+        if len(transaction) == 1 or result not in ("lost", "refused"):
+            self._finish(transaction, result)
+        elif result == "refused" or not await self._retry_without_losers(transaction):
             for each in transaction:
                 self._start([each])
-            return
+
+    async def _retry_without_losers(self, transaction: Sequence[_EncodedWrite]) -> bool:
+        """Return False if the watch shows no loser in time.
+
+        After a cluster's loss, another planner has often recorded thousands of these writes. Retrying each
+        by itself would keep this process and etcd busy for seconds.
+        """
+        writes = [write for write, _ in transaction]
+        await poll(lambda: any(map(self._is_outdated, writes)), _WATCH_WAIT_PER_WRITE_S * len(writes))
+        losers = {write.key for write in writes if self._is_outdated(write)}
+        if not losers:
+            return False
+        if others := [each for each in transaction if each.write.key not in losers]:
+            self._start(others)
+        self._finish([each for each in transaction if each.write.key in losers], "lost")
+        return True
+
+    def _finish(self, transaction: Sequence[_EncodedWrite], result: str) -> None:
         self._write_results.labels(result).inc(len(transaction))
         next_writes = []
         for write, _ in transaction:
@@ -135,6 +167,13 @@ class LedgerWriter:
                 await self._store.commit([compare], puts)
         finally:
             self._in_flight.pop(keys.CLOCK, None)
+
+
+async def poll(is_done: Callable[[], bool], max_wait_s: float) -> None:
+    """Return when `is_done`, or after `max_wait_s`."""
+    deadline_s, backoff = time.monotonic() + max_wait_s, Backoff(0.002, 0.02)
+    while not is_done() and time.monotonic() < deadline_s:
+        await backoff.wait()
 
 
 def _base_revision(write: LedgerWrite) -> int | None:

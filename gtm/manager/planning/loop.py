@@ -20,8 +20,14 @@ from gtm.health.liveness import HeartbeatLossWatch, PlanTimeAdvancer
 from gtm.health.offline_expiry import OfflineExpiry
 from gtm.health.write_order import is_first_writer, live_planners
 from gtm.manager.planning._idle import carry_forward
-from gtm.manager.planning.cycle import SMALL_CHANGE_LIMIT, Cycle, affects_data_planes, next_batched_cycle
-from gtm.manager.planning.ledger_writer import LedgerWriter
+from gtm.manager.planning.cycle import (
+    SMALL_CHANGE_LIMIT,
+    Cycle,
+    affects_data_planes,
+    may_remove_clusters,
+    next_batched_cycle,
+)
+from gtm.manager.planning.ledger_writer import LedgerWriter, poll
 from gtm.manager.planning.schedule import (
     PlannerEvent,
     PlannerTransitionEffect,
@@ -34,7 +40,6 @@ from gtm.manager.runtime.offload import Offloader
 from gtm.model.ledger import LedgerWrite
 from gtm.model.world import World
 from gtm.routing.ledger_updates import is_outdated
-from gtm.runtime.retry import Backoff
 from gtm.runtime.supervision import log_and_suppress
 from gtm.runtime.waiting import until_tick_s, wait_for_event
 from gtm.store import keys
@@ -114,7 +119,7 @@ class Planner:
         self._make_cycle = compute_next_cycle
         self._follower = follower
         self._outputs = tuple(outputs)
-        self._ledger_writer = LedgerWriter(store, registry)
+        self._ledger_writer = LedgerWriter(store, registry, lambda write: is_outdated(write, follower.world))
         self._heartbeat_loss_watch = HeartbeatLossWatch(witness_heartbeat_timeout_s)
         self._clock_watch = PlanTimeAdvancer(CLOCK_INTERVAL_S - TICK_S / 2)  # a tick may come slightly early
         self._ticks_planned_s = deque([-math.inf], maxlen=3)
@@ -227,16 +232,27 @@ class Planner:
         """Give the CPU to the data planes, and then to the ledger writes.
 
         Another plan would compete with both, and would plan the same services again to renew their writes.
-        Each wait is limited to about the time that planning those services takes.
+        Each wait is limited to about the time that planning those services takes, and ends if a cluster
+        may have to be removed.
         """
+        checked = self.cycle.stored_world or self.cycle.world
+
+        def is_removal_waiting() -> bool:
+            nonlocal checked
+            latest = self._latest_world or checked
+            if may_remove_clusters(checked, latest):
+                return True
+            checked = latest
+            return False
+
+        def is_recorded() -> bool:
+            return all(is_outdated(write, self._follower.world) for write in reversed(self.cycle.writes))
+
         max_wait_s = _WAIT_PER_WRITE_S * len(self.cycle.writes)
         self._timers.pop(self._write_own).cancel()
-        await _poll(self._is_served, max_wait_s)
+        await poll(lambda: self._is_served() or is_removal_waiting(), max_wait_s)
         self._write_own()
-        await _poll(
-            lambda: all(is_outdated(write, self._follower.world) for write in reversed(self.cycle.writes)),
-            max_wait_s,
-        )
+        await poll(lambda: is_recorded() or is_removal_waiting(), max_wait_s)
 
     async def _plan_backlog(self) -> PlannerEvent:
         """Plan the latest state and classify the result."""
@@ -378,12 +394,6 @@ class Planner:
             if advance is not None:
                 self._ledger_writer.advance_plan_time(advance)
                 self._has_advanced_clock = True
-
-
-async def _poll(is_done: Callable[[], bool], max_wait_s: float) -> None:
-    deadline_s, backoff = time.monotonic() + max_wait_s, Backoff(0.002, 0.02)
-    while not is_done() and time.monotonic() < deadline_s:
-        await backoff.wait()
 
 
 def _is_small_change(before: Cycle, world: World, changed_keys: frozenset[str]) -> bool:

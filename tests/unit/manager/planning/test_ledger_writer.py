@@ -209,3 +209,17 @@ async def test_writes_share_transactions_and_each_keeps_its_own_result(registry,
     await _idle(recorder)
     assert (store.commits, len((await store.list("")).entries)) == (commits, recorded)
     assert (_count(registry, "recorded"), _count(registry, "lost")) == (recorded, len(writes) - recorded)
+
+
+async def test_writes_that_another_planner_has_recorded_are_not_retried(registry: CollectorRegistry) -> None:
+    store = SlowStore()
+    store.gate.set()
+    writes = [
+        LedgerWrite(key=key, record=ClusterLedger(), compares=((key, 0),), reason="r")
+        for key in (keys.cluster_ledger(f"c{number}") for number in range(100))
+    ]
+    await store.commit([], [Put(write.key, codec.encode(ClusterLedger())) for write in writes[:60]])
+    recorder = LedgerWriter(store, registry, lambda write: write in writes[:60])
+    recorder.offer(writes)
+    await _idle(recorder)
+    assert (store.commits, _count(registry, "lost"), _count(registry, "recorded")) == (3, 60, 40)

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The work that a start, a lost site and a drain cause with many names."""
 
+import math
 from unittest.mock import Mock
 
 from gtm.manager.planning import loop
@@ -8,7 +9,9 @@ from gtm.model.document import GlobalService
 from gtm.model.override import Action, Override
 from gtm.routing import compute
 from gtm.routing.guards.overrides import check_switch
+from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
+from gtm.store.protocol import Put
 from tests.support.many_names import ManyNames
 from tests.support.targets import NYC, answers_of, fleet, service
 from tests.support.waiting import until
@@ -33,8 +36,8 @@ async def test_a_start_and_a_lost_site_each_cost_a_few_plans(monkeypatch):
 
 
 async def test_the_ledger_waits_until_the_answers_are_served(monkeypatch):
-    poll, served = loop._poll, Mock(return_value=True)
-    monkeypatch.setattr(loop, "_poll", lambda is_done, _max_wait_s: poll(is_done, 90))
+    poll, served = loop.poll, Mock(return_value=True)
+    monkeypatch.setattr(loop, "poll", lambda is_done, _max_wait_s: poll(is_done, 90))
     async with ManyNames(store := MemoryStore(), 100, monkeypatch, is_served=served).running() as names:
         served.return_value = False
         served.reset_mock()
@@ -60,3 +63,16 @@ def test_the_safety_checks_of_a_drain_read_each_service_a_few_times(monkeypatch)
     drain = Override(cluster="fra", action=Action.DRAIN, owner="me", reason="test", created_at=world.clock)
     assert check_switch(world, (), [drain]) == []
     assert 200 <= reads.call_count <= 20 * 200
+
+
+async def test_a_removal_does_not_wait_for_the_ledger_writes_of_an_earlier_plan(monkeypatch):
+    poll, served = loop.poll, Mock(return_value=True)
+    monkeypatch.setattr(loop, "poll", lambda is_done, _max_wait_s: poll(is_done, math.inf))
+    async with ManyNames(store := MemoryStore(), 100, monkeypatch, is_served=served).running() as names:
+        served.return_value = False
+        served.reset_mock()
+        names.lose_primary()
+        await until(lambda: served.call_count > 10)
+        down = Override(cluster="nyc", action=Action.FORCE_DOWN, owner="me", reason="test", created_at=0.0)
+        await store.commit([], [Put(keys.override("down"), codec.encode(down))])
+        await until(lambda: "nyc" not in answers_of(names.cycles[-1].plan.services["shop/app99"]))
