@@ -126,7 +126,10 @@ async def drain(
     service: ServiceOption = "",
     step: Annotated[str, typer.Option("--step", help="Traffic to move per step. 100% is all.")] = "10%",
     every: Annotated[str, typer.Option("--every", help="Time between steps.")] = "5s",
-    wait: Annotated[bool, typer.Option("--wait", help="Wait until the traffic is gone.")] = False,
+    wait: Annotated[
+        bool,
+        typer.Option("--wait", help="Wait until the traffic is gone. Ctrl-C stops the wait, not the drain."),
+    ] = False,
     timeout: _TimeoutOption = None,
     force: ForceOption = False,
     output: OutputOption = Output.TABLE,
@@ -134,25 +137,9 @@ async def drain(
 ) -> None:
     """Move traffic off a cluster or one address. It remains a fallback of last resort.
 
-    A cluster loses its traffic in steps. Draining the last cluster that serves traffic is rejected (exit code
-    3). --dry-run shows where the traffic would go, each cluster's resulting load, and any failed safety
-    checks (exit code 3). A service that is bound to the cluster stays there, and --wait ignores it.
-
-    With --for, the command warns if the demand that is forecast for that time exceeds the limit of the other
-    clusters. The forecast never rejects a drain, so use --dry-run to see it first.
-
-    --wait returns when all of these are true: the plan gives the cluster no traffic; DNS answers that named
-    it have expired; connected gateways have acknowledged the plan, or have had 5 s and sent no NACK; and the
-    cluster's own gateways have been idle for 6 s. Open TCP connections and streams to its endpoints count as
-    traffic, and so do partners' calls. With --service, only the traffic at that service's endpoints counts.
-
-    While it waits, the command shows the remaining traffic. Clients that ignore the TTL are forwarded to
-    other clusters, and long-lived connections close within Envoy's --drain-time-s. A drain with --service
-    closes no connections. Ctrl-C stops the wait but not the drain. With `gtm up`, --wait also waits for the
-    zone's other name servers, and fails if one is down. The command exits with 1 if it misses a peer.
-
-    An address leaves DNS answers at once, and --wait returns when the cached answers have expired. Draining
-    a service's last healthy IPv4 or IPv6 address is rejected.
+    A cluster loses its traffic in steps, and an address leaves DNS answers at once. A drain that fails a
+    safety check, such as that of a service's last cluster, is rejected (exit code 3).
+    docs/operations/drain.md has the safety checks and the conditions of --wait.
 
     Examples:
 
@@ -288,7 +275,7 @@ async def _remove_overrides(
 async def set_override(
     access: ApiAccess,
     cluster: ClusterArgument,
-    action: Annotated[Action, typer.Argument(help="The kind of override.")],
+    action: Annotated[Action, typer.Argument(help="force-down, force-up, drain or weight.")],
     reason: RequiredReasonOption = "",
     dry_run: DryRunOption = False,
     weight: Annotated[int | None, typer.Option("--weight", min=0, help="For the weight action.")] = None,
@@ -306,6 +293,18 @@ async def set_override(
     namespace: NamespaceOption = "",
 ) -> None:
     """Set an override. Removing the last cluster that serves traffic is rejected (exit code 3).
+
+    force-down takes the cluster out of rotation, and does not use it even as a fallback. It takes precedence
+    over the other actions.
+
+    force-up keeps the cluster in rotation although its endpoints fail their health checks. It does not bring
+    back a cluster that is lost or unreachable.
+
+    drain moves the cluster's traffic away in steps, and keeps it as the last fallback. `gtm drain` can also
+    set the pace and wait.
+
+    weight replaces the cluster's configured weight with --weight. For a service without weights, it caps the
+    cluster's share at that percentage.
 
     Examples:
 
