@@ -65,7 +65,7 @@ class InformerMetrics:
             "gtm_kubernetes_lists", "Full list requests to the API server", ["kind"], registry=registry
         )
         self.errors = Counter(
-            "gtm_kubernetes_errors", "Requests and objects that failed", ["kind"], registry=registry
+            "gtm_kubernetes_errors", "Failed API requests and invalid objects", ["kind"], registry=registry
         )
         self.objects = Gauge("gtm_kubernetes_objects", "Objects being tracked", ["kind"], registry=registry)
         self.using_last_known = Gauge(

@@ -135,6 +135,13 @@ BY_ORDER = "by_order"
 FAILS_REQUESTS = "fails_requests"
 """The value that marks `no-healthy-endpoints` as confirmed by real requests in panic mode."""
 _REQUESTS_FAIL = "{cluster} failed at least 90 % of its requests, and gets none until its health checks pass"
+SENTENCES_BY_VALUE = {
+    TIED_WITH: _BY_NAME,
+    NOT_COMPARED_WITH: _UNCERTAIN,
+    FAILED_INGRESS: _INGRESS_FAILS,
+    FAILS_REQUESTS: _REQUESTS_FAIL,
+}
+"""The sentences that replace a reason's own if it has one of these values. The first match applies."""
 
 NO_HEALTHY_CLUSTER_REASONS = frozenset(
     {
@@ -162,15 +169,8 @@ class Because(msgspec.Struct, frozen=True, gc=False):
     """The values for the placeholders in the reason's sentence."""
 
     def __str__(self) -> str:
-        sentence = SENTENCES[self.reason]
-        if TIED_WITH in self.values:
-            sentence = _BY_NAME
-        elif NOT_COMPARED_WITH in self.values:
-            sentence = _UNCERTAIN
-        elif FAILED_INGRESS in self.values:
-            sentence = _INGRESS_FAILS
-        elif FAILS_REQUESTS in self.values:
-            sentence = _REQUESTS_FAIL
+        special = (sentence for value, sentence in SENTENCES_BY_VALUE.items() if value in self.values)
+        sentence = next(special, SENTENCES[self.reason])
         return sentence.format_map(_PlaceholderValues(self.values))
 
 

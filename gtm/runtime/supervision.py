@@ -83,11 +83,16 @@ class TaskSupervisor:
         self._essential: set[str] = set()
         self._failures: dict[str, _TaskFailure] = {}
         self._counter = Counter(
-            "gtm_part_failures", "Failures of background tasks", ["part"], registry=registry
+            "gtm_part_failures",
+            "Failures of background tasks; `part` is the task's name",
+            ["part"],
+            registry=registry,
         )
-        Gauge("gtm_tasks_failing", "Background tasks with an active alert", registry=registry).set_function(
-            lambda: len(self._recent_failures())
-        )
+        Gauge(
+            "gtm_tasks_failing",
+            "Background tasks and rollouts that failed in the last minute",
+            registry=registry,
+        ).set_function(lambda: len(self._recent_failures()))
         Gauge(
             "gtm_essential_tasks_failing", "Essential background tasks that keep failing", registry=registry
         ).set_function(lambda: len(self.failing_essential_tasks))

@@ -49,7 +49,9 @@ from tests.reference.cli_page import command_pages
 from tests.reference.crds import definitions
 from tests.reference.field_docs import describe_structs
 from tests.reference.geography_page import geography_page
+from tests.reference.metrics_page import metrics_page
 from tests.reference.openapi import api
+from tests.reference.reasons_page import reasons_page
 from tests.reference.versions import versioned_files
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -415,6 +417,8 @@ def main() -> int:
         **command_pages(),
         "areas-and-regions.md": geography_page(),
         "kubernetes.md": kubernetes(),
+        "metrics.md": metrics_page(),
+        "reasons.md": reasons_page(),
         "drill-report.schema.json": report_schema(),
     }
     written = {f"docs/reference/{name}": page for name, page in pages.items()}

@@ -54,7 +54,7 @@ class SelfProbe:
         self._tally = ClusterProbeTally()
         self._up = Gauge(
             "gtm_gateway_self_probe",
-            "Whether a listener of a local gateway passes its health check",
+            "1 while a local gateway's listener passes its health check",
             ["gateway", "side"],
             registry=registry,
         )

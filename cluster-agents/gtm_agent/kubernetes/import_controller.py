@@ -98,9 +98,12 @@ class Importer:
         }
         self._namespaces = Informer(api, _NAMESPACES, self._on_namespaces, metrics)
         self._writes = Counter(
-            "gtm_import_writes", "Objects written for imported services", ["result"], registry=registry
+            "gtm_import_writes",
+            "Writes of objects for imported services, by result: done or refused",
+            ["result"],
+            registry=registry,
         )
-        Gauge("gtm_imports", "Services that clusters export", registry=registry).set_function(
+        Gauge("gtm_imports", "Exported services in the newest assignment", registry=registry).set_function(
             lambda: len(self._imports or ())
         )
 

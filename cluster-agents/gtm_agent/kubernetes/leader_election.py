@@ -131,7 +131,7 @@ class LeaseElection:
         self._labelled = False
         self._last_error = ""
         self._is_leader = Gauge(
-            "gtm_agent_speaks", "1 on the agent that reports and votes for its cluster", registry=registry
+            "gtm_agent_speaks", "1 on the active agent of a cluster with replicas", registry=registry
         )
 
     async def wait(self) -> None:

@@ -108,7 +108,7 @@ class ProbeScheduler:
         )
         Gauge(
             "gtm_probe_unanswered",
-            "Probes that are inconclusive, so their last result applies",
+            "Health checks without a current result: a Prometheus query without data, or a local error",
             registry=registry,
         ).set_function(lambda: sum(bool(status.inconclusive_reason) for status in self._statuses()))
 

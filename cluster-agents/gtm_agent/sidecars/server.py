@@ -137,7 +137,7 @@ class SidecarXdsServer:
         )
         self._issued = Counter(
             "gtm_agent_sidecar_certificates",
-            "Attempts to issue a sidecar certificate, by result",
+            "Attempts to issue a sidecar certificate, by result: issued or failed",
             ["result"],
             registry=registry,
         )

@@ -42,11 +42,14 @@ class SignalTracker:
         self._prometheus_signals = PrometheusSignals(prometheus)
         self._changed = asyncio.Event()
         Gauge(
-            "gtm_signal_queries_failing", "Services whose signal queries give no data", registry=registry
+            "gtm_signal_queries_failing",
+            "Services whose signal queries fail, or return nothing or NaN",
+            registry=registry,
         ).set_function(lambda: len(self._prometheus_signals.problems))
         Gauge(
             "gtm_signal_gateways_unsupported",
-            "Gateways with an Envoy that reports no signals",
+            "Gateways with a connected Envoy that reports no signals; "
+            "above 0, no gateway is used for signals",
             registry=registry,
         ).set_function(self._count_unsupported)
 

@@ -73,12 +73,16 @@ class Notifier:
         """One alert for each destination that fails, whichever manager sends to it."""
         self._outcomes = Counter(
             "gtm_notifications",
-            "Deliveries, failed attempts, and messages that were dropped or set aside",
+            "Messages by result: delivered, failed (attempts), set_aside or dropped. "
+            "Dropped messages count when the overflow notice is delivered",
             ["destination", "result"],
             registry=registry,
         )
         self._backlog = Gauge(
-            "gtm_notifications_pending", "Messages not yet delivered", ["destination"], registry=registry
+            "gtm_notifications_pending",
+            "Messages not yet delivered, including dropped ones",
+            ["destination"],
+            registry=registry,
         )
         self._senders = {}
         self._webhooks: dict[str, WebhookClient] = {}

@@ -179,10 +179,12 @@ class FleetMetrics:
     def collect(self) -> Iterator[Metric]:
         """Yield the gauges for active clusters, their listeners, and failing or shut-down services."""
         silent = GaugeMetricFamily(
-            "gtm_cluster_silent", "Whether the cluster's agent is silent", labels=["cluster"]
+            "gtm_cluster_silent", "1 while an active cluster's heartbeat is missing", labels=["cluster"]
         )
         out = GaugeMetricFamily(
-            "gtm_cluster_out", "Whether the listener is unreachable", labels=["cluster", "side"]
+            "gtm_cluster_out",
+            "1 while an active cluster's listener is unreachable and out of rotation",
+            labels=["cluster", "side"],
         )
         for name, verdict in self._manager.plan.clusters.items():
             if not verdict.active:
@@ -200,7 +202,8 @@ class FleetMetrics:
             fails_open.add_metric([service], 1)
         shut_down = GaugeMetricFamily(
             "gtm_service_shut_down",
-            "1 while a service's calls fail after a change with --intended; otherwise absent",
+            "1 while a service's calls fail after a change with --intended; otherwise absent. "
+            "Only a manager sees a rollback of that change",
             labels=["gtm_service"],
         )
         for service in services_shut_down(

@@ -28,7 +28,7 @@ def incident_metrics(incidents: Sequence[Incident]) -> Iterator[Metric]:
     for subject in sorted(set(_subjects(incidents))):
         subjects.add_metric(subject, 1)
     yield from (by_kind, subjects)
-    yield GaugeMetricFamily("gtm_alarms", "Number of active alerts", value=len(incidents))
+    yield GaugeMetricFamily("gtm_alarms", "Active incidents in `gtm status`", value=len(incidents))
 
 
 def _subjects(incidents: Sequence[Incident]) -> Iterator[tuple[str, str, str, str]]:

@@ -22,13 +22,37 @@ MAX_PAIRS = 5000
 """The most (service, cluster) pairs with series of their own. Every service gets an equal part."""
 OTHER = "_other"
 
-_DEMAND = GaugeMetricFamily("gtm_service_demand_requests_per_second", "Smoothed offered load")
-_ERRORS = GaugeMetricFamily("gtm_service_error_ratio", "Failed fraction of the attempts at all endpoints")
-_HEALTHY = GaugeMetricFamily("gtm_service_healthy_ratio", "Healthy fraction of the endpoints or targets")
-_CLUSTERS = GaugeMetricFamily("gtm_service_clusters", "Clusters by state: ok, impaired or out")
-_SHARE = GaugeMetricFamily("gtm_service_cluster_share_ratio", "Fraction of the demand planned for a cluster")
-_CLUSTER_ERRORS = GaugeMetricFamily("gtm_service_cluster_error_ratio", "Failed fraction of its attempts")
-_CLUSTER_HEALTHY = GaugeMetricFamily("gtm_service_cluster_healthy_ratio", "Healthy fraction of its endpoints")
+_DEMAND = GaugeMetricFamily(
+    "gtm_service_demand_requests_per_second",
+    "Smoothed offered load, without silent clusters",
+    labels=["service"],
+)
+_ERRORS = GaugeMetricFamily(
+    "gtm_service_error_ratio", "Failed fraction of the attempts in all clusters", labels=["service"]
+)
+_HEALTHY = GaugeMetricFamily(
+    "gtm_service_healthy_ratio",
+    "Healthy fraction of the endpoints or targets, without silent clusters",
+    labels=["service"],
+)
+_CLUSTERS = GaugeMetricFamily(
+    "gtm_service_clusters", "Clusters by state: ok, impaired or out", labels=["service", "state"]
+)
+_SHARE = GaugeMetricFamily(
+    "gtm_service_cluster_share_ratio",
+    "Fraction of the demand planned for a cluster",
+    labels=["service", "cluster"],
+)
+_CLUSTER_ERRORS = GaugeMetricFamily(
+    "gtm_service_cluster_error_ratio",
+    "Failed fraction of the attempts at a cluster's endpoints",
+    labels=["service", "cluster"],
+)
+_CLUSTER_HEALTHY = GaugeMetricFamily(
+    "gtm_service_cluster_healthy_ratio",
+    "Healthy fraction of a cluster's endpoints or targets; absent while its agent is silent",
+    labels=["service", "cluster"],
+)
 _FAMILIES = (_DEMAND, _ERRORS, _HEALTHY, _CLUSTERS, _SHARE, _CLUSTER_ERRORS, _CLUSTER_HEALTHY)
 
 

@@ -199,7 +199,10 @@ class PublicationMetrics:
             "gtm_publication_failures", "Failed writes to external DNS", label, registry=registry
         )
         self.names = Gauge(
-            "gtm_publication_names", "Names in external DNS, by state", [*label, "state"], registry=registry
+            "gtm_publication_names",
+            "Names in external DNS, by state: owned, held (pending deletion) or foreign",
+            [*label, "state"],
+            registry=registry,
         )
 
     def record(self, publication_name: str, publish_result: Proposal) -> None:

@@ -124,7 +124,7 @@ class WitnessLoop:
         )
         self._connected_gauge = Gauge(
             "gtm_witness_connected",
-            "Whether the last round reached a target at another site",
+            "1 while the witness reaches another site",
             registry=registry,
         )
 

@@ -113,7 +113,9 @@ class TargetChecker:
             lookup=lookup,
             failure_group_of=operator.itemgetter(0, 2),
             on_late=Counter(
-                "gtm_witness_late_checks", "Health checks that started an interval late", registry=registry
+                "gtm_witness_late_checks",
+                "Health checks and gateway probes that started at least an interval, and a second, late",
+                registry=registry,
             ).inc,
         )
         self.take_probe_turn = partial(
@@ -129,7 +131,7 @@ class TargetChecker:
         )
         addresses = Gauge(
             "gtm_witness_target_addresses",
-            "Addresses of targets, by this witness's own result",
+            "Addresses of targets that pass or fail this witness's checks",
             ["state"],
             registry=registry,
         )

@@ -41,7 +41,7 @@ class LoopLag:
         self._interval_s = interval_s
         self._last = Gauge(
             "gtm_event_loop_lag_seconds",
-            "How late the event loop last woke a sleeping task.",
+            "The latest delay of the event loop, sampled once a second",
             registry=registry,
         )
         self._spread = Histogram(

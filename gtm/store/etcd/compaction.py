@@ -74,7 +74,10 @@ class EtcdMaintenance:
             None  # while denied: a revision that etcd still had
         )
         self._compactions = Counter(
-            "gtm_store_compactions", "Compactions that this process requested", ["outcome"], registry=registry
+            "gtm_store_compactions",
+            "Compactions that this process requested, by outcome: done, denied or failed",
+            ["outcome"],
+            registry=registry,
         )
         registry.register(self)
 
@@ -108,19 +111,37 @@ class EtcdMaintenance:
         database = self.database
         if database is None:
             return
-        yield GaugeMetricFamily("gtm_store_size_bytes", "Size of etcd's database", database.size_bytes)
+        yield GaugeMetricFamily(
+            "gtm_store_size_bytes", "Size of the fullest etcd member's database file", database.size_bytes
+        )
         yield GaugeMetricFamily(
             "gtm_store_in_use_bytes",
-            "Size of the part of etcd's database that is in use",
+            "The part of etcd's database file that holds keys and history",
             database.in_use_bytes,
         )
-        yield GaugeMetricFamily("gtm_store_nospace", "1 while etcd is full", database.nospace)
+        yield GaugeMetricFamily(
+            "gtm_store_nospace",
+            "1 while etcd's NOSPACE alarm is active and it rejects writes",
+            database.nospace,
+        )
         if database.quota_bytes:
-            yield GaugeMetricFamily("gtm_store_quota_bytes", "etcd's quota", database.quota_bytes)
+            yield GaugeMetricFamily(
+                "gtm_store_quota_bytes",
+                "etcd's quota for its database file; absent if etcd does not report it",
+                database.quota_bytes,
+            )
             left_s = float("inf") if database.full_in_s is None else database.full_in_s
-            yield GaugeMetricFamily("gtm_store_full_in_seconds", "Time until etcd is full", left_s)
+            yield GaugeMetricFamily(
+                "gtm_store_full_in_seconds",
+                "Time until etcd reaches its quota; +Inf without steady growth",
+                left_s,
+            )
         missing = database.compaction == "missing"
-        yield GaugeMetricFamily("gtm_store_compaction_missing", "1 while nothing compacts etcd", missing)
+        yield GaugeMetricFamily(
+            "gtm_store_compaction_missing",
+            "1 while etcd denies compaction to gtm and nothing else has compacted for three hours",
+            missing,
+        )
 
     async def _check_auth(self) -> None:
         """etcd logs each check as a failed login, so it is rare unless etcd may have been replaced."""

@@ -117,10 +117,13 @@ class AssignmentClient:
         self._accept_timeouts = Backoff(FIRST_ACCEPT_TIMEOUT_S, max_accept_timeout_s, jitter_fraction=0)
         self._status = ConnectionStatus(connected=False, changed_at=time.time())
         self._connected_gauge = Gauge(
-            "gtm_xds_client_connected", "Whether a manager is serving this client.", registry=registry
+            "gtm_xds_client_connected", "1 while a manager serves this agent", registry=registry
         )
         self._ended_streams = Counter(
-            "gtm_xds_client_streams", "Streams that ended, by reason.", ["ended"], registry=registry
+            "gtm_xds_client_streams",
+            "Streams that ended, by reason; `moved` is a move to a better-ranked manager",
+            ["ended"],
+            registry=registry,
         )
         self._assignment_results = Counter(
             "gtm_xds_client_assignments",

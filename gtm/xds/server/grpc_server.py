@@ -385,7 +385,7 @@ class _XdsServerMetrics:
         )
         self.ack_latency = Histogram(
             "gtm_xds_server_ack_seconds",
-            "Time from writing a response until the client's ACK or NACK.",
+            "Time from a response to its ACK or NACK; agents ACK every eighth assignment",
             ["type"],
             buckets=_BUCKETS_S,
             registry=registry,
@@ -408,7 +408,10 @@ class _XdsServerMetrics:
             registry=registry,
         )
         self.admissions = Counter(
-            "gtm_xds_server_admissions", "New streams, by admission result.", ["result"], registry=registry
+            "gtm_xds_server_admissions",
+            "New streams, by result: at_once, delayed or refused",
+            ["result"],
+            registry=registry,
         )
 
         self._metrics_by_type: dict[str, tuple[Counter, Histogram, Histogram]] = {}
