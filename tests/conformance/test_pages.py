@@ -132,7 +132,7 @@ def expect_pages(by, *labels, at_s=600):
 
 def test_the_rules_name_only_real_incident_kinds():
     selectors = re.findall(r'\bkind[=!~]+["\']([^"\']+)', RULES.read_text())
-    documented = (ROOT / "docs" / "reference" / "incidents.md").read_text()
+    documented = (ROOT / "docs" / "operations" / "incidents.md").read_text()
     assert [kind for each in selectors for kind in each.split("|") if f"`{kind}`" not in documented] == []
 
 

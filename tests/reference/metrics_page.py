@@ -124,10 +124,11 @@ mutual TLS. Agents (A) serve it on `api.listen` without TLS. All of them also ex
 active cluster. A critical incident of a link lists only its `failing_services`. After 100 services of a kind,
 `gtm_service` is empty.
 
-Other pages explain [incidents](incidents.md), [failed background tasks](incidents.md#failed-tasks),
-[notifications](../operations/monitor.md#send-notifications), [dropped log
-lines](../operations/troubleshoot.md#when-the-log-cannot-be-written) and the [load after a
-loss](../routing/forecasts.md#scale-for-the-loss-of-a-cluster).
+Other pages explain [incidents](../operations/incidents.md),
+[failed background tasks](../operations/incidents.md#failed-tasks),
+[notifications](../operations/monitor.md#send-notifications),
+[dropped log lines](../operations/troubleshoot.md#when-the-log-cannot-be-written) and the
+[load after a loss](../routing/forecasts.md#scale-for-the-loss-of-a-cluster).
 
 ## Metrics by service
 
