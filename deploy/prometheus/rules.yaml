@@ -58,7 +58,7 @@ groups:
         annotations:
           summary: "{{ $labels.gtm_service }}: {{ $value | humanizePercentage }} of requests are failing"
           remedy: "run gtm explain {{ $labels.gtm_service }}, then check the response flags and cluster in the access log"
-          runbook_url: docs/operations/alerts.md#gtmservicefails
+          runbook_url: docs/operations/incidents.md#gtmservicefails
       - record: gtm:gateway_retries:rate5m
         expr: sum by (gtm_service) (rate(envoy_cluster_upstream_rq_retry{gtm_reach="egress"}[5m]))
       - record: gtm:gateway_hedges:rate5m
@@ -78,7 +78,7 @@ groups:
         annotations:
           summary: "{{ $labels.gtm_service }}: retries and hedged requests add {{ $value | humanizePercentage }} to the load"
           remedy: "run gtm explain {{ $labels.gtm_service }}, and review its perTry and retries settings"
-          runbook_url: docs/operations/alerts.md#gtmretrieshigh
+          runbook_url: docs/operations/incidents.md#gtmretrieshigh
       - alert: GtmRetryBudgetExhausted
         expr: sum by (gtm_service) (rate(envoy_cluster_upstream_rq_retry_overflow{gtm_reach="egress"}[5m])) > 0.1
         for: 10m
@@ -86,7 +86,7 @@ groups:
         annotations:
           summary: "{{ $labels.gtm_service }} is slow or failing, and its retry budget is blocking retries"
           remedy: "fix the service; a larger budget adds load"
-          runbook_url: docs/operations/alerts.md#gtmretrybudgetexhausted
+          runbook_url: docs/operations/incidents.md#gtmretrybudgetexhausted
       - alert: GtmEndpointsEjected
         expr: sum by (gtm_service) (increase(envoy_cluster_outlier_detection_ejections_enforced_total{gtm_service!=""}[5m])) > 0
         for: 10m
@@ -94,7 +94,7 @@ groups:
         annotations:
           summary: "Gateways keep ejecting endpoints of {{ $labels.gtm_service }}, so its traffic differs from the plan"
           remedy: "run gtm explain {{ $labels.gtm_service }} to see which gateways"
-          runbook_url: docs/operations/alerts.md#gtmendpointsejected
+          runbook_url: docs/operations/incidents.md#gtmendpointsejected
       - alert: GtmLoadShedding
         expr: |
           gtm:gateway_shed:rate5m / sum by (gtm_service) (gtm:gateway_requests:rate5m) > 0.01
@@ -107,7 +107,7 @@ groups:
         annotations:
           summary: "{{ $labels.gtm_service }} is overloaded: gateways reject {{ $value | humanizePercentage }} of its requests"
           remedy: "add capacity, or move traffic to clusters with spare capacity"
-          runbook_url: docs/operations/alerts.md#gtmloadshedding
+          runbook_url: docs/operations/incidents.md#gtmloadshedding
       - alert: GtmServiceWithoutEndpoints
         expr: |
           count by (gtm_service) (envoy_cluster_membership_healthy{gtm_reach="egress", gtm_subset=""} == 0)
@@ -117,7 +117,7 @@ groups:
         annotations:
           summary: "{{ $labels.gtm_service }} has no healthy endpoint in any cluster, so its callers get 503"
           remedy: "run gtm explain {{ $labels.gtm_service }}"
-          runbook_url: docs/operations/alerts.md#gtmservicewithoutendpoints
+          runbook_url: docs/operations/incidents.md#gtmservicewithoutendpoints
       - alert: GtmGatewayDetached
         expr: envoy_control_plane_connected_state == 0
         for: 5m
@@ -125,7 +125,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is disconnected from its agent and is serving its last known configuration"
           remedy: "check the agent's process and log; traffic is still being served"
-          runbook_url: docs/operations/alerts.md#gtmgatewaydetached
+          runbook_url: docs/operations/incidents.md#gtmgatewaydetached
       - record: gtm:gateway_requests_by_cluster:rate5m
         expr: |
           sum by (service, cluster, reason) (label_replace(label_replace(rate(envoy_gtm_requests_total{side!="ingress"}[5m]),
@@ -139,7 +139,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }} serves {{ $labels.service }} as a fallback: gateways see failures that the plan does not reflect"
           remedy: "check the failure and flags fields in the service's access log"
-          runbook_url: docs/operations/alerts.md#gtmfallbackserves
+          runbook_url: docs/operations/incidents.md#gtmfallbackserves
   - name: gtm-fleet
     rules:
       - record: gtm:incidents
@@ -161,7 +161,7 @@ groups:
             {{- with printf "gtm:incidents{kind='active-down', cluster=%q, service!=''}" $labels.cluster | query }}. It is the active cluster of
             {{ . | sortByLabel "service" | first | label "service" }}{{ if gt (len .) 1 }} and other services{{ end }}, which cannot fail over without you{{ end }}
           remedy: "run gtm status to see where its traffic went, and which services have no other cluster"
-          runbook_url: docs/operations/alerts.md#gtmclusterout
+          runbook_url: docs/operations/incidents.md#gtmclusterout
       # GtmClusterOut covers the gateways that took their cluster out of rotation. It does not cover a silent egress listener alone.
       - alert: GtmGatewaySideSilent
         expr: |
@@ -173,7 +173,7 @@ groups:
         annotations:
           summary: "{{ $labels.gateway }} is not responding on its {{ $labels.side }} listener"
           remedy: "run gtm xds status, and check the gateway's log"
-          runbook_url: docs/operations/alerts.md#gtmgatewaysidesilent
+          runbook_url: docs/operations/incidents.md#gtmgatewaysidesilent
       - alert: GtmSiteDown
         expr: max by (cluster) (gtm:incidents{kind="cluster-out", severity="warning"}) unless on (cluster) gtm:cluster_out
         for: 1m
@@ -184,7 +184,7 @@ groups:
             {{ with printf "gtm:incidents{kind='cluster-out', cluster=%q, service!=''}" $labels.cluster | query -}}
             {{ . | sortByLabel "service" | first | label "service" }}{{ if gt (len .) 1 }} and other services{{ end }}{{ else }}a service{{ end }}
           remedy: "run gtm status to see where its traffic went and the next step"
-          runbook_url: docs/operations/alerts.md#gtmsitedown
+          runbook_url: docs/operations/incidents.md#gtmsitedown
       # It omits the causes for which GtmClusterOut, GtmStoreUnreachable, GtmStoreFull, GtmLocalAnswers or GtmServiceFailsOpen pages.
       # A deleted service pages once, for its calls or for its name. A restarted process may not know the service of a removed name.
       # A DNS node does not know whether a removal was deliberate, so the managers decide its severity.
@@ -217,7 +217,7 @@ groups:
             {{- with printf "gtm:incidents{kind=%q, cluster=%q, service!=''}" $labels.kind $labels.cluster | query }}, for
             {{ . | sortByLabel "service" | first | label "service" }}{{ if gt (len .) 1 }} and other services{{ end }}{{ end }}{{ end }}
           remedy: "run gtm status to see the effect on traffic, any change that caused it, and the next step"
-          runbook_url: docs/operations/alerts.md#gtmcriticalincident
+          runbook_url: docs/operations/incidents.md#gtmcriticalincident
       - alert: GtmServiceFailsOpen
         # GtmClusterOut covers a service that has lost its only cluster. Such a service has no incident of its own.
         # Sites that fail only tls.minValidity still serve. That incident names 100 services, and the others share an empty name.
@@ -232,7 +232,7 @@ groups:
         annotations:
           summary: "{{ $labels.service }} has no cluster in rotation, so unhealthy clusters get its traffic"
           remedy: "run gtm explain {{ $labels.service }}; if the service works, fix its health check"
-          runbook_url: docs/operations/alerts.md#gtmservicefailsopen
+          runbook_url: docs/operations/incidents.md#gtmservicefailsopen
       - alert: GtmRecoveryNotReady
         expr: max by (plan) (gtm_recovery_ready) == 0
         for: 15m
@@ -240,7 +240,7 @@ groups:
         annotations:
           summary: "The recovery plan {{ $labels.plan }} is not ready"
           remedy: "run gtm recovery status to see why"
-          runbook_url: docs/operations/alerts.md#gtmrecoverynotready
+          runbook_url: docs/operations/incidents.md#gtmrecoverynotready
       - alert: GtmOverloadForecast
         expr: min by (service, scope) (label_replace(gtm_forecast_overload_seconds, "service", "$1", "exported_service", "(.+)"))
         for: 10m
@@ -248,7 +248,7 @@ groups:
         annotations:
           summary: "{{ $labels.service }} is forecast to exceed its limit ({{ $labels.scope }}) in {{ $value | humanizeDuration }}"
           remedy: "run gtm forecast {{ $labels.service }}, and add capacity"
-          runbook_url: docs/operations/alerts.md#gtmoverloadforecast
+          runbook_url: docs/operations/incidents.md#gtmoverloadforecast
       - alert: GtmLocalAnswers
         expr: max(gtm_dns_local_answer_services unless on (instance) gtm_follower_connected == 0) > 0
         for: 1m
@@ -256,7 +256,7 @@ groups:
         annotations:
           summary: "Witnesses cannot vote, so DNS nodes drop addresses of {{ $value }} services by their own checks"
           remedy: "run gtm status to see the addresses and why they fail"
-          runbook_url: docs/operations/alerts.md#gtmlocalanswers
+          runbook_url: docs/operations/incidents.md#gtmlocalanswers
       - alert: GtmSecondaryStale
         expr: gtm_dns_secondary_failing_zones > 0
         for: 1m
@@ -264,7 +264,7 @@ groups:
         annotations:
           summary: "secondary {{ $labels.server }} may serve old records for {{ $value }} zones"
           remedy: "run gtm status for the cause, and read the secondary's log"
-          runbook_url: docs/operations/alerts.md#gtmsecondarystale
+          runbook_url: docs/operations/incidents.md#gtmsecondarystale
       - alert: GtmClusterSilent
         expr: max by (cluster) (label_replace(gtm_cluster_silent, "cluster", "$1", "exported_cluster", "(.+)")) > 0
         for: 1m
@@ -272,7 +272,7 @@ groups:
         annotations:
           summary: "{{ $labels.cluster }}'s agent stopped reporting; routing uses its last report"
           remedy: "check the agent's process, log and connection to etcd"
-          runbook_url: docs/operations/alerts.md#gtmclustersilent
+          runbook_url: docs/operations/incidents.md#gtmclustersilent
       - alert: GtmNeedsPerson
         expr: max(gtm_alarms) > 0
         for: 15m
@@ -280,7 +280,7 @@ groups:
         annotations:
           summary: "Active alerts in gtm status: {{ $value }}"
           remedy: "run gtm status to list each alert and its fix"
-          runbook_url: docs/operations/alerts.md#gtmneedsperson
+          runbook_url: docs/operations/incidents.md#gtmneedsperson
   - name: gtm-control-plane
     rules:
       # These two find gtm's processes by gtm_build_info, so the names of the scrape jobs do not matter.
@@ -291,7 +291,7 @@ groups:
         annotations:
           summary: "No gtm process with the role {{ $labels.role }} responds, so failover may have stopped"
           remedy: "start the processes, and check their logs and Prometheus's path to them"
-          runbook_url: docs/operations/alerts.md#gtmdown
+          runbook_url: docs/operations/incidents.md#gtmdown
       - alert: GtmProcessDown
         expr: |
           max by (job, instance, role) (max_over_time(gtm_build_info[1d]))
@@ -302,7 +302,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} does not respond; other processes with the role {{ $labels.role }} do"
           remedy: "start the process, and check its log"
-          runbook_url: docs/operations/alerts.md#gtmprocessdown
+          runbook_url: docs/operations/incidents.md#gtmprocessdown
       - alert: GtmHeartbeatMissing
         expr: |
           max(gtm_incidents{kind="process-down"}) > 0
@@ -312,7 +312,7 @@ groups:
         annotations:
           summary: "Managers or DNS nodes that send no heartbeat: {{ $value }}"
           remedy: "run gtm status to see their names, then start them or delete their Witness resources"
-          runbook_url: docs/operations/alerts.md#gtmheartbeatmissing
+          runbook_url: docs/operations/incidents.md#gtmheartbeatmissing
       - record: gtm:processes_without_etcd
         expr: count by (instance) (gtm_store_reachable == 0 or gtm_follower_connected == 0)
       - alert: GtmStoreUnreachable
@@ -324,14 +324,14 @@ groups:
             {{ with query "gtm:processes_without_etcd" }}{{ . | sortByLabel "instance" | first | label "instance" }}{{ end }}
             {{- if gt $value 1.0 }} and other processes{{ end }} cannot reach etcd, so routing is frozen there
           remedy: "run gtm status, which names any lost site and the next step"
-          runbook_url: docs/operations/alerts.md#gtmstoreunreachable
+          runbook_url: docs/operations/incidents.md#gtmstoreunreachable
       - alert: GtmStoreFull
         expr: max(gtm_store_nospace) == 1
         labels: {severity: page}
         annotations:
           summary: "etcd is full: reports, drains and failover have stopped"
           remedy: "compact and defragment etcd, then disarm the NOSPACE alarm"
-          runbook_url: docs/operations/alerts.md#gtmstorefull
+          runbook_url: docs/operations/incidents.md#gtmstorefull
       - alert: GtmStoreFillsUp
         expr: max(gtm_store_size_bytes / gtm_store_quota_bytes) > 0.8 or min(gtm_store_full_in_seconds) < 7 * 86400
         for: 15m
@@ -339,7 +339,7 @@ groups:
         annotations:
           summary: "etcd is above 80% of its quota, or will be full within a week"
           remedy: "run gtm doctor to see the size and the fix"
-          runbook_url: docs/operations/alerts.md#gtmstorefillsup
+          runbook_url: docs/operations/incidents.md#gtmstorefillsup
       - alert: GtmStoreNotCompacted
         expr: max(gtm_store_compaction_missing) == 1
         for: 15m
@@ -347,7 +347,7 @@ groups:
         annotations:
           summary: "etcd's history grows without limit"
           remedy: "start etcd with --auto-compaction-mode=periodic --auto-compaction-retention=1h"
-          runbook_url: docs/operations/alerts.md#gtmstorenotcompacted
+          runbook_url: docs/operations/incidents.md#gtmstorenotcompacted
       - alert: GtmRecordsWait
         expr: gtm_follower_held_deletions > 0 or gtm_follower_rejected_records > 0
         for: 1m
@@ -355,14 +355,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has pending deletions or unreadable records"
           remedy: "run gtm status to list them, then gtm apply to restore them or gtm confirm to accept the deletions"
-          runbook_url: docs/operations/alerts.md#gtmrecordswait
+          runbook_url: docs/operations/incidents.md#gtmrecordswait
       - alert: GtmGatewayRefuses
         expr: increase(gtm_xds_server_nacks_total[10m]) > 0
         labels: {severity: ticket}
         annotations:
           summary: "A gateway or an agent rejected an xDS update (NACK) and is using its last known good configuration"
           remedy: "run gtm xds status to see the reason"
-          runbook_url: docs/operations/alerts.md#gtmgatewayrefuses
+          runbook_url: docs/operations/incidents.md#gtmgatewayrefuses
       - alert: GtmAgentWithoutManager
         expr: gtm_xds_client_connected == 0
         for: 5m
@@ -370,7 +370,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach any manager and is serving its last assignment"
           remedy: "check the managers and the network path to them"
-          runbook_url: docs/operations/alerts.md#gtmagentwithoutmanager
+          runbook_url: docs/operations/incidents.md#gtmagentwithoutmanager
       - alert: GtmServicesFileRejected
         expr: gtm_source_file_rejected > 0
         for: 5m
@@ -378,7 +378,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} rejects its services file and keeps its last services"
           remedy: "search its log for services_file_rejected, and fix the file"
-          runbook_url: docs/operations/alerts.md#gtmservicesfilerejected
+          runbook_url: docs/operations/incidents.md#gtmservicesfilerejected
       - alert: GtmHealthChecksInconclusive
         expr: gtm_probe_unanswered > 0
         for: 15m
@@ -386,7 +386,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} health checks without a current result"
           remedy: "run gtm explain for its services to see the reason"
-          runbook_url: docs/operations/alerts.md#gtmhealthchecksinconclusive
+          runbook_url: docs/operations/incidents.md#gtmhealthchecksinconclusive
       - alert: GtmReportsWait
         expr: gtm_publish_pending > 0
         for: 5m
@@ -394,7 +394,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} has {{ $value }} records waiting to be written to etcd"
           remedy: "search its log for reports_wait or report_refused"
-          runbook_url: docs/operations/alerts.md#gtmreportswait
+          runbook_url: docs/operations/incidents.md#gtmreportswait
       - alert: GtmNobodyElseReached
         expr: gtm_witness_connected == 0
         for: 5m
@@ -402,7 +402,7 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} cannot reach any other site, so its witness votes are ignored"
           remedy: "check the network at its site"
-          runbook_url: docs/operations/alerts.md#gtmnobodyelsereached
+          runbook_url: docs/operations/incidents.md#gtmnobodyelsereached
       - alert: GtmPlannerFails
         expr: |
           increase(gtm_planner_failures_total[10m]) > 0
@@ -413,14 +413,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} failed to compute, publish or save a plan; the last known good state stays in effect"
           remedy: "check its log for the cause"
-          runbook_url: docs/operations/alerts.md#gtmplannerfails
+          runbook_url: docs/operations/incidents.md#gtmplannerfails
       - alert: GtmZoneKeysEnd
         expr: gtm_dns_keys_end_timestamp_seconds - time() < 14 * 86400
         labels: {severity: ticket}
         annotations:
           summary: "{{ $labels.zone }}: {{ $labels.instance }} runs out of DNSSEC signing keys in {{ $value | humanizeDuration }}"
           remedy: "run gtm dns keys roll {{ $labels.zone }}"
-          runbook_url: docs/operations/alerts.md#gtmzonekeysend
+          runbook_url: docs/operations/incidents.md#gtmzonekeysend
       - alert: GtmZoneUnsigned
         expr: gtm_dns_signing_faults > 0
         for: 1m
@@ -428,14 +428,14 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is missing a DNSSEC private key, so validating resolvers must use other nodes"
           remedy: "search its log for dns_signing_fault, and restore the key file named there"
-          runbook_url: docs/operations/alerts.md#gtmzoneunsigned
+          runbook_url: docs/operations/incidents.md#gtmzoneunsigned
       - alert: GtmIdentityExpires
         expr: gtm_identity_expires_seconds - time() < gtm_identity_lifetime_seconds / 6
         labels: {severity: page}
         annotations:
           summary: "The certificate in {{ $labels.folder }} of {{ $labels.instance }} was not renewed and expires in {{ $value | humanizeDuration }}"
           remedy: "renew it with gtm ca issue, or check the CA that issues it"
-          runbook_url: docs/operations/alerts.md#gtmidentityexpires
+          runbook_url: docs/operations/incidents.md#gtmidentityexpires
       # GtmCriticalIncident pages when the expiry is near.
       - alert: GtmCertificateExpires
         expr: max(sum by (instance) (gtm_incidents{kind="server-certificate-expiring"})) > 0
@@ -444,7 +444,7 @@ groups:
         annotations:
           summary: "A certificate of a site or a gateway was not renewed in time"
           remedy: "run gtm status to see its hosts and its expiry, and renew it"
-          runbook_url: docs/operations/alerts.md#gtmcertificateexpires
+          runbook_url: docs/operations/incidents.md#gtmcertificateexpires
       - alert: GtmTrustEnds
         expr: max by (trust_domain, state) (gtm_bundle_alarm{state=~"expiring|stale|missing"}) > 0
         for: 5m
@@ -452,11 +452,11 @@ groups:
         annotations:
           summary: "The trust bundle of {{ $labels.trust_domain }} is {{ $labels.state }}"
           remedy: "run gtm federation show to see the fix"
-          runbook_url: docs/operations/alerts.md#gtmtrustends
+          runbook_url: docs/operations/incidents.md#gtmtrustends
       - alert: GtmNobodyTrusted
         expr: max by (trust_domain, state) (gtm_bundle_alarm{state=~"expired|revoked"}) > 0
         labels: {severity: page}
         annotations:
           summary: "Identities from {{ $labels.trust_domain }} are rejected: its trust bundle is {{ $labels.state }}"
           remedy: "run gtm federation show to see the fix"
-          runbook_url: docs/operations/alerts.md#gtmnobodytrusted
+          runbook_url: docs/operations/incidents.md#gtmnobodytrusted

@@ -22,7 +22,7 @@ tests:
             exp_annotations:
               summary: "shop/web: 10% of requests are failing"
               remedy: "run gtm explain shop/web, then check the response flags and cluster in the access log"
-              runbook_url: docs/operations/alerts.md#gtmservicefails
+              runbook_url: docs/operations/incidents.md#gtmservicefails
   - name: one service hedges, ejects and sheds, and another is healthy
     interval: 1m
     input_series:
@@ -57,7 +57,7 @@ tests:
             exp_annotations:
               summary: "shop/web: retries and hedged requests add 20% to the load"
               remedy: "run gtm explain shop/web, and review its perTry and retries settings"
-              runbook_url: docs/operations/alerts.md#gtmretrieshigh
+              runbook_url: docs/operations/incidents.md#gtmretrieshigh
       - eval_time: 18m
         alertname: GtmRetryBudgetExhausted
         exp_alerts:
@@ -65,7 +65,7 @@ tests:
             exp_annotations:
               summary: "shop/web is slow or failing, and its retry budget is blocking retries"
               remedy: "fix the service; a larger budget adds load"
-              runbook_url: docs/operations/alerts.md#gtmretrybudgetexhausted
+              runbook_url: docs/operations/incidents.md#gtmretrybudgetexhausted
       - eval_time: 18m
         alertname: GtmEndpointsEjected
         exp_alerts:
@@ -73,7 +73,7 @@ tests:
             exp_annotations:
               summary: "Gateways keep ejecting endpoints of shop/web, so its traffic differs from the plan"
               remedy: "run gtm explain shop/web to see which gateways"
-              runbook_url: docs/operations/alerts.md#gtmendpointsejected
+              runbook_url: docs/operations/incidents.md#gtmendpointsejected
       - eval_time: 18m
         alertname: GtmLoadShedding
         exp_alerts:
@@ -81,7 +81,7 @@ tests:
             exp_annotations:
               summary: "shop/web is overloaded: gateways reject 30% of its requests"
               remedy: "add capacity, or move traffic to clusters with spare capacity"
-              runbook_url: docs/operations/alerts.md#gtmloadshedding
+              runbook_url: docs/operations/incidents.md#gtmloadshedding
   - name: requests that only a fallback could serve
     interval: 1m
     input_series:
@@ -97,7 +97,7 @@ tests:
             exp_annotations:
               summary: "us serves shop/web as a fallback: gateways see failures that the plan does not reflect"
               remedy: "check the failure and flags fields in the service's access log"
-              runbook_url: docs/operations/alerts.md#gtmfallbackserves
+              runbook_url: docs/operations/incidents.md#gtmfallbackserves
   - name: no endpoint anywhere, of the service and not of a subset
     interval: 1m
     input_series:
@@ -115,7 +115,7 @@ tests:
             exp_annotations:
               summary: "shop/web has no healthy endpoint in any cluster, so its callers get 503"
               remedy: "run gtm explain shop/web"
-              runbook_url: docs/operations/alerts.md#gtmservicewithoutendpoints
+              runbook_url: docs/operations/incidents.md#gtmservicewithoutendpoints
   - name: a manager that can't hand out one plan, and a full disk at another
     interval: 1m
     input_series:
@@ -133,12 +133,12 @@ tests:
             exp_annotations:
               summary: "m1 failed to compute, publish or save a plan; the last known good state stays in effect"
               remedy: "check its log for the cause"
-              runbook_url: docs/operations/alerts.md#gtmplannerfails
+              runbook_url: docs/operations/incidents.md#gtmplannerfails
           - exp_labels: {severity: ticket, instance: m2}
             exp_annotations:
               summary: "m2 failed to compute, publish or save a plan; the last known good state stays in effect"
               remedy: "check its log for the cause"
-              runbook_url: docs/operations/alerts.md#gtmplannerfails
+              runbook_url: docs/operations/incidents.md#gtmplannerfails
   - name: a cluster that falls silent, which one of two managers sees, and is out a minute later
     interval: 1m
     input_series:
@@ -163,7 +163,7 @@ tests:
             exp_annotations:
               summary: "eu is out of rotation, because witnesses cannot reach it"
               remedy: "run gtm status to see where its traffic went, and which services have no other cluster"
-              runbook_url: docs/operations/alerts.md#gtmclusterout
+              runbook_url: docs/operations/incidents.md#gtmclusterout
       - eval_time: 3m
         alertname: GtmClusterSilent
         exp_alerts:
@@ -171,7 +171,7 @@ tests:
             exp_annotations:
               summary: "eu's agent stopped reporting; routing uses its last report"
               remedy: "check the agent's process, log and connection to etcd"
-              runbook_url: docs/operations/alerts.md#gtmclustersilent
+              runbook_url: docs/operations/incidents.md#gtmclustersilent
       - eval_time: 17m
         alertname: GtmNeedsPerson
         exp_alerts:
@@ -179,7 +179,7 @@ tests:
             exp_annotations:
               summary: "Active alerts in gtm status: 2"
               remedy: "run gtm status to list each alert and its fix"
-              runbook_url: docs/operations/alerts.md#gtmneedsperson
+              runbook_url: docs/operations/incidents.md#gtmneedsperson
   - name: an identity of an hour that is renewed, and one that isn't
     interval: 1m
     input_series:
@@ -202,7 +202,7 @@ tests:
             exp_annotations:
               summary: "The certificate in id of m2 was not renewed and expires in 9m 0s"
               remedy: "renew it with gtm ca issue, or check the CA that issues it"
-              runbook_url: docs/operations/alerts.md#gtmidentityexpires
+              runbook_url: docs/operations/incidents.md#gtmidentityexpires
   - name: a site's certificate that two managers report until it is renewed
     interval: 1m
     input_series:
@@ -218,7 +218,7 @@ tests:
             exp_annotations:
               summary: "A certificate of a site or a gateway was not renewed in time"
               remedy: "run gtm status to see its hosts and its expiry, and renew it"
-              runbook_url: docs/operations/alerts.md#gtmcertificateexpires
+              runbook_url: docs/operations/incidents.md#gtmcertificateexpires
       - {eval_time: 12m, alertname: GtmCertificateExpires, exp_alerts: []}
   - name: a partner's authority that ends soon, and then has ended
     interval: 1m
@@ -235,7 +235,7 @@ tests:
             exp_annotations:
               summary: "The trust bundle of partner.example is expiring"
               remedy: "run gtm federation show to see the fix"
-              runbook_url: docs/operations/alerts.md#gtmtrustends
+              runbook_url: docs/operations/incidents.md#gtmtrustends
       - eval_time: 12m
         alertname: GtmNobodyTrusted
         exp_alerts:
@@ -243,7 +243,7 @@ tests:
             exp_annotations:
               summary: "Identities from partner.example are rejected: its trust bundle is expired"
               remedy: "run gtm federation show to see the fix"
-              runbook_url: docs/operations/alerts.md#gtmnobodytrusted
+              runbook_url: docs/operations/incidents.md#gtmnobodytrusted
   - name: a zone whose keys end in ten days, one whose keys last, and a worker without its key
     interval: 1m
     input_series:
@@ -261,7 +261,7 @@ tests:
             exp_annotations:
               summary: "shop.example.com: dns-1 runs out of DNSSEC signing keys in 10d 0h 0m 0s"
               remedy: "run gtm dns keys roll shop.example.com"
-              runbook_url: docs/operations/alerts.md#gtmzonekeysend
+              runbook_url: docs/operations/incidents.md#gtmzonekeysend
       - eval_time: 5m
         alertname: GtmZoneUnsigned
         exp_alerts:
@@ -269,7 +269,7 @@ tests:
             exp_annotations:
               summary: "dns-1 is missing a DNSSEC private key, so validating resolvers must use other nodes"
               remedy: "search its log for dns_signing_fault, and restore the key file named there"
-              runbook_url: docs/operations/alerts.md#gtmzoneunsigned
+              runbook_url: docs/operations/incidents.md#gtmzoneunsigned
   - name: etcd is healthy, then grows steadily, then is nearly full, then is full
     interval: 1m
     input_series:
@@ -300,7 +300,7 @@ tests:
             exp_annotations:
               summary: "etcd is above 80% of its quota, or will be full within a week"
               remedy: "run gtm doctor to see the size and the fix"
-              runbook_url: docs/operations/alerts.md#gtmstorefillsup
+              runbook_url: docs/operations/incidents.md#gtmstorefillsup
       - eval_time: 40m
         alertname: GtmStoreNotCompacted
         exp_alerts:
@@ -308,7 +308,7 @@ tests:
             exp_annotations:
               summary: "etcd's history grows without limit"
               remedy: "start etcd with --auto-compaction-mode=periodic --auto-compaction-retention=1h"
-              runbook_url: docs/operations/alerts.md#gtmstorenotcompacted
+              runbook_url: docs/operations/incidents.md#gtmstorenotcompacted
       - eval_time: 44m
         alertname: GtmStoreFillsUp
         exp_alerts: []
@@ -319,7 +319,7 @@ tests:
             exp_annotations:
               summary: "etcd is above 80% of its quota, or will be full within a week"
               remedy: "run gtm doctor to see the size and the fix"
-              runbook_url: docs/operations/alerts.md#gtmstorefillsup
+              runbook_url: docs/operations/incidents.md#gtmstorefillsup
       - eval_time: 82m
         alertname: GtmStoreFull
         exp_alerts:
@@ -327,7 +327,7 @@ tests:
             exp_annotations:
               summary: "etcd is full: reports, drains and failover have stopped"
               remedy: "compact and defragment etcd, then disarm the NOSPACE alarm"
-              runbook_url: docs/operations/alerts.md#gtmstorefull
+              runbook_url: docs/operations/incidents.md#gtmstorefull
   - name: an overload is forecast
     interval: 1m
     input_series:
@@ -343,7 +343,7 @@ tests:
             exp_annotations:
               summary: "shop/web is forecast to exceed its limit (fleet) in 2h 0m 0s"
               remedy: "run gtm forecast shop/web, and add capacity"
-              runbook_url: docs/operations/alerts.md#gtmoverloadforecast
+              runbook_url: docs/operations/incidents.md#gtmoverloadforecast
   - name: one manager loses etcd, and later a standby falls behind
     interval: 1m
     input_series:
@@ -360,7 +360,7 @@ tests:
             exp_annotations:
               summary: "The recovery plan shop/shop is not ready"
               remedy: "run gtm recovery status to see why"
-              runbook_url: docs/operations/alerts.md#gtmrecoverynotready
+              runbook_url: docs/operations/incidents.md#gtmrecoverynotready
   - name: a service fails open, and one of two DNS nodes follows its own checks
     interval: 1m
     input_series:
@@ -380,7 +380,7 @@ tests:
             exp_annotations:
               summary: "secondary 192.0.2.7:53 may serve old records for 2 zones"
               remedy: "run gtm status for the cause, and read the secondary's log"
-              runbook_url: docs/operations/alerts.md#gtmsecondarystale
+              runbook_url: docs/operations/incidents.md#gtmsecondarystale
       - eval_time: 3m
         alertname: GtmServiceFailsOpen
         exp_alerts:
@@ -388,7 +388,7 @@ tests:
             exp_annotations:
               summary: "shop/web has no cluster in rotation, so unhealthy clusters get its traffic"
               remedy: "run gtm explain shop/web; if the service works, fix its health check"
-              runbook_url: docs/operations/alerts.md#gtmservicefailsopen
+              runbook_url: docs/operations/incidents.md#gtmservicefailsopen
       - eval_time: 3m
         alertname: GtmLocalAnswers
         exp_alerts:
@@ -396,7 +396,7 @@ tests:
             exp_annotations:
               summary: "Witnesses cannot vote, so DNS nodes drop addresses of 2 services by their own checks"
               remedy: "run gtm status to see the addresses and why they fail"
-              runbook_url: docs/operations/alerts.md#gtmlocalanswers
+              runbook_url: docs/operations/incidents.md#gtmlocalanswers
   - name: an agent cannot use its services file or its Prometheus for 20 minutes
     interval: 1m
     input_series:
@@ -412,7 +412,7 @@ tests:
             exp_annotations:
               summary: "eu rejects its services file and keeps its last services"
               remedy: "search its log for services_file_rejected, and fix the file"
-              runbook_url: docs/operations/alerts.md#gtmservicesfilerejected
+              runbook_url: docs/operations/incidents.md#gtmservicesfilerejected
       - eval_time: 20m
         alertname: GtmHealthChecksInconclusive
         exp_alerts:
@@ -420,7 +420,7 @@ tests:
             exp_annotations:
               summary: "eu has 2 health checks without a current result"
               remedy: "run gtm explain for its services to see the reason"
-              runbook_url: docs/operations/alerts.md#gtmhealthchecksinconclusive
+              runbook_url: docs/operations/incidents.md#gtmhealthchecksinconclusive
       - eval_time: 22m
         alertname: GtmServicesFileRejected
       - eval_time: 22m
@@ -443,7 +443,7 @@ tests:
             exp_annotations:
               summary: "A site has no healthy endpoint of a service"
               remedy: "run gtm status to see where its traffic went and the next step"
-              runbook_url: docs/operations/alerts.md#gtmsitedown
+              runbook_url: docs/operations/incidents.md#gtmsitedown
       - {eval_time: 2m, alertname: GtmCriticalIncident, exp_alerts: []}
       - {eval_time: 13m, alertname: GtmSiteDown, exp_alerts: []}
   - name: a service fails everywhere, and a removed name is still queried
@@ -462,12 +462,12 @@ tests:
             exp_annotations:
               summary: "Critical incident service-errors"
               remedy: "run gtm status to see the effect on traffic, any change that caused it, and the next step"
-              runbook_url: docs/operations/alerts.md#gtmcriticalincident
+              runbook_url: docs/operations/incidents.md#gtmcriticalincident
           - exp_labels: {severity: page, kind: name-removed}
             exp_annotations:
               summary: "Critical incident name-removed"
               remedy: "run gtm status to see the effect on traffic, any change that caused it, and the next step"
-              runbook_url: docs/operations/alerts.md#gtmcriticalincident
+              runbook_url: docs/operations/incidents.md#gtmcriticalincident
   - name: a service that fails open pages once, and a second one that is down pages too
     interval: 1m
     input_series:
@@ -488,7 +488,7 @@ tests:
             exp_annotations:
               summary: "shop/web has no cluster in rotation, so unhealthy clusters get its traffic"
               remedy: "run gtm explain shop/web; if the service works, fix its health check"
-              runbook_url: docs/operations/alerts.md#gtmservicefailsopen
+              runbook_url: docs/operations/incidents.md#gtmservicefailsopen
       - eval_time: 9m
         alertname: GtmCriticalIncident
         exp_alerts:
@@ -496,7 +496,7 @@ tests:
             exp_annotations:
               summary: "Critical incident service-down for shop/cart"
               remedy: "run gtm status to see the effect on traffic, any change that caused it, and the next step"
-              runbook_url: docs/operations/alerts.md#gtmcriticalincident
+              runbook_url: docs/operations/incidents.md#gtmcriticalincident
   - name: the only site of a service that does not fail open is dead
     interval: 1m
     input_series:
@@ -510,7 +510,7 @@ tests:
             exp_annotations:
               summary: "Critical incident cluster-out"
               remedy: "run gtm status to see the effect on traffic, any change that caused it, and the next step"
-              runbook_url: docs/operations/alerts.md#gtmcriticalincident
+              runbook_url: docs/operations/incidents.md#gtmcriticalincident
       - {eval_time: 2m, alertname: GtmSiteDown, exp_alerts: []}
   - name: a lost cluster and an etcd outage have their own pages
     interval: 1m
@@ -534,7 +534,7 @@ tests:
             exp_annotations:
               summary: "eu is out of rotation, because witnesses cannot reach it"
               remedy: "run gtm status to see where its traffic went, and which services have no other cluster"
-              runbook_url: docs/operations/alerts.md#gtmclusterout
+              runbook_url: docs/operations/incidents.md#gtmclusterout
       - eval_time: 3m
         alertname: GtmStoreUnreachable
         exp_alerts:
@@ -542,7 +542,7 @@ tests:
             exp_annotations:
               summary: "m1 cannot reach etcd, so routing is frozen there"
               remedy: "run gtm status, which names any lost site and the next step"
-              runbook_url: docs/operations/alerts.md#gtmstoreunreachable
+              runbook_url: docs/operations/incidents.md#gtmstoreunreachable
   - name: one process of each role dies, and later the others leave service discovery
     interval: 1m
     input_series:
@@ -583,17 +583,17 @@ tests:
             exp_annotations:
               summary: "m1 does not respond; other processes with the role manager do"
               remedy: "start the process, and check its log"
-              runbook_url: docs/operations/alerts.md#gtmprocessdown
+              runbook_url: docs/operations/incidents.md#gtmprocessdown
           - exp_labels: {severity: ticket, job: any, instance: dns-1, role: dns}
             exp_annotations:
               summary: "dns-1 does not respond; other processes with the role dns do"
               remedy: "start the process, and check its log"
-              runbook_url: docs/operations/alerts.md#gtmprocessdown
+              runbook_url: docs/operations/incidents.md#gtmprocessdown
           - exp_labels: {severity: ticket, job: any, instance: eu, role: agent}
             exp_annotations:
               summary: "eu does not respond; other processes with the role agent do"
               remedy: "start the process, and check its log"
-              runbook_url: docs/operations/alerts.md#gtmprocessdown
+              runbook_url: docs/operations/incidents.md#gtmprocessdown
       - {eval_time: 6m, alertname: GtmDown, exp_alerts: []}
       - {eval_time: 11m, alertname: GtmHeartbeatMissing, exp_alerts: []}
       - eval_time: 16m
@@ -603,17 +603,17 @@ tests:
             exp_annotations:
               summary: "No gtm process with the role manager responds, so failover may have stopped"
               remedy: "start the processes, and check their logs and Prometheus's path to them"
-              runbook_url: docs/operations/alerts.md#gtmdown
+              runbook_url: docs/operations/incidents.md#gtmdown
           - exp_labels: {severity: page, role: dns}
             exp_annotations:
               summary: "No gtm process with the role dns responds, so failover may have stopped"
               remedy: "start the processes, and check their logs and Prometheus's path to them"
-              runbook_url: docs/operations/alerts.md#gtmdown
+              runbook_url: docs/operations/incidents.md#gtmdown
           - exp_labels: {severity: page, role: agent}
             exp_annotations:
               summary: "No gtm process with the role agent responds, so failover may have stopped"
               remedy: "start the processes, and check their logs and Prometheus's path to them"
-              runbook_url: docs/operations/alerts.md#gtmdown
+              runbook_url: docs/operations/incidents.md#gtmdown
       - {eval_time: 16m, alertname: GtmProcessDown, exp_alerts: []}
   - name: gtm up restarts, and later dies
     interval: 1m
@@ -632,7 +632,7 @@ tests:
             exp_annotations:
               summary: "No gtm process with the role manager responds, so failover may have stopped"
               remedy: "start the processes, and check their logs and Prometheus's path to them"
-              runbook_url: docs/operations/alerts.md#gtmdown
+              runbook_url: docs/operations/incidents.md#gtmdown
       - {eval_time: 13m, alertname: GtmProcessDown, exp_alerts: []}
   - name: a DNS node that Prometheus does not scrape is dead
     interval: 1m
@@ -647,7 +647,7 @@ tests:
             exp_annotations:
               summary: "Managers or DNS nodes that send no heartbeat: 1"
               remedy: "run gtm status to see their names, then start them or delete their Witness resources"
-              runbook_url: docs/operations/alerts.md#gtmheartbeatmissing
+              runbook_url: docs/operations/incidents.md#gtmheartbeatmissing
   - name: gateways, agents and managers have faults of their own
     interval: 1m
     input_series:
@@ -677,7 +677,7 @@ tests:
             exp_annotations:
               summary: "gw is disconnected from its agent and is serving its last known configuration"
               remedy: "check the agent's process and log; traffic is still being served"
-              runbook_url: docs/operations/alerts.md#gtmgatewaydetached
+              runbook_url: docs/operations/incidents.md#gtmgatewaydetached
       - eval_time: 6m
         alertname: GtmGatewaySideSilent
         exp_alerts:
@@ -685,7 +685,7 @@ tests:
             exp_annotations:
               summary: "gw is not responding on its public listener"
               remedy: "run gtm xds status, and check the gateway's log"
-              runbook_url: docs/operations/alerts.md#gtmgatewaysidesilent
+              runbook_url: docs/operations/incidents.md#gtmgatewaysidesilent
       - eval_time: 6m
         alertname: GtmStoreUnreachable
         exp_alerts:
@@ -693,7 +693,7 @@ tests:
             exp_annotations:
               summary: "eu cannot reach etcd, so routing is frozen there"
               remedy: "run gtm status, which names any lost site and the next step"
-              runbook_url: docs/operations/alerts.md#gtmstoreunreachable
+              runbook_url: docs/operations/incidents.md#gtmstoreunreachable
       - eval_time: 6m
         alertname: GtmRecordsWait
         exp_alerts:
@@ -701,12 +701,12 @@ tests:
             exp_annotations:
               summary: "m1 has pending deletions or unreadable records"
               remedy: "run gtm status to list them, then gtm apply to restore them or gtm confirm to accept the deletions"
-              runbook_url: docs/operations/alerts.md#gtmrecordswait
+              runbook_url: docs/operations/incidents.md#gtmrecordswait
           - exp_labels: {severity: ticket, instance: m2}
             exp_annotations:
               summary: "m2 has pending deletions or unreadable records"
               remedy: "run gtm status to list them, then gtm apply to restore them or gtm confirm to accept the deletions"
-              runbook_url: docs/operations/alerts.md#gtmrecordswait
+              runbook_url: docs/operations/incidents.md#gtmrecordswait
       - eval_time: 6m
         alertname: GtmGatewayRefuses
         exp_alerts:
@@ -714,7 +714,7 @@ tests:
             exp_annotations:
               summary: "A gateway or an agent rejected an xDS update (NACK) and is using its last known good configuration"
               remedy: "run gtm xds status to see the reason"
-              runbook_url: docs/operations/alerts.md#gtmgatewayrefuses
+              runbook_url: docs/operations/incidents.md#gtmgatewayrefuses
       - eval_time: 6m
         alertname: GtmAgentWithoutManager
         exp_alerts:
@@ -722,7 +722,7 @@ tests:
             exp_annotations:
               summary: "eu cannot reach any manager and is serving its last assignment"
               remedy: "check the managers and the network path to them"
-              runbook_url: docs/operations/alerts.md#gtmagentwithoutmanager
+              runbook_url: docs/operations/incidents.md#gtmagentwithoutmanager
       - eval_time: 6m
         alertname: GtmReportsWait
         exp_alerts:
@@ -730,7 +730,7 @@ tests:
             exp_annotations:
               summary: "eu has 4 records waiting to be written to etcd"
               remedy: "search its log for reports_wait or report_refused"
-              runbook_url: docs/operations/alerts.md#gtmreportswait
+              runbook_url: docs/operations/incidents.md#gtmreportswait
       - eval_time: 6m
         alertname: GtmNobodyElseReached
         exp_alerts:
@@ -738,7 +738,7 @@ tests:
             exp_annotations:
               summary: "eu cannot reach any other site, so its witness votes are ignored"
               remedy: "check the network at its site"
-              runbook_url: docs/operations/alerts.md#gtmnobodyelsereached
+              runbook_url: docs/operations/incidents.md#gtmnobodyelsereached
   - name: the recorded rates count a request at its first gateway only, and only while it is scraped
     interval: 1m
     input_series:
@@ -937,7 +937,7 @@ tests:
             exp_annotations:
               summary: "eu has no healthy endpoint of shop/web"
               remedy: "run gtm status to see where its traffic went and the next step"
-              runbook_url: docs/operations/alerts.md#gtmsitedown
+              runbook_url: docs/operations/incidents.md#gtmsitedown
       - eval_time: 3m
         alertname: GtmCriticalIncident
         exp_alerts:
@@ -945,7 +945,7 @@ tests:
             exp_annotations:
               summary: "Critical incident impaired in us, for shop/cart and other services"
               remedy: "run gtm status to see the effect on traffic, any change that caused it, and the next step"
-              runbook_url: docs/operations/alerts.md#gtmcriticalincident
+              runbook_url: docs/operations/incidents.md#gtmcriticalincident
   - name: the page about a lost cluster names its single-active service
     interval: 1m
     input_series:
@@ -961,4 +961,4 @@ tests:
             exp_annotations:
               summary: "eu is out of rotation, because witnesses cannot reach it. It is the active cluster of shop/db, which cannot fail over without you"
               remedy: "run gtm status to see where its traffic went, and which services have no other cluster"
-              runbook_url: docs/operations/alerts.md#gtmclusterout
+              runbook_url: docs/operations/incidents.md#gtmclusterout

@@ -12,7 +12,7 @@ from gtm.model.plan import Route, RoutingPlan
 if TYPE_CHECKING:  # `gtm status` imports this module, and must start without the resource models.
     from gtm.incidents.figures import FleetTrafficSplits
 
-RUNBOOK = "docs/reference/incidents.md#incident-kinds"
+RUNBOOK = "docs/operations/incidents.md#incident-kinds"
 MAX_NAMED = 3
 CHECK_RELEASE = "Check the service's last release and its dependencies."
 """The first advice for a failing service, unless it has recent changes."""

@@ -216,7 +216,7 @@ def test_panels_count_the_processes_of_a_lost_cluster(tmp_path, is_lost):
 
 def test_every_alert_links_to_its_runbook_section() -> None:
     named = {rule["alert"]: rule["annotations"]["runbook_url"] for rule in rules() if "alert" in rule}
-    assert named == {name: f"docs/operations/alerts.md#{name.lower()}" for name in named}
+    assert named == {name: f"docs/operations/incidents.md#{name.lower()}" for name in named}
     text = (ROOT / "docs" / "operations" / "incidents.md").read_text(encoding="utf-8")
     assert set(re.findall(r"^#### (\w+)$", text, re.MULTILINE)) == named.keys()
 

@@ -68,7 +68,7 @@ READ_ONLY = (
 
 def kinds_with_commands():
     """Find them in the source, so that a new kind cannot be forgotten."""
-    manual = (ROOT / "docs/reference/incidents.md").read_text().partition("## Incident kinds")[2]
+    manual = (ROOT / "docs/operations/incidents.md").read_text().partition("## Incident kinds")[2]
     first_column = " ".join(re.findall(r"(?m)^\|([^|]+)", manual.partition("\n## ")[0]))
     documented = set(re.findall(r"`([a-z-]+)`", first_column))
     for path in (ROOT / "gtm/incidents").glob("*.py"):
