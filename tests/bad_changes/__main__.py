@@ -3,51 +3,61 @@
 
 import argparse
 import asyncio
-import json
 import sys
 import tempfile
 import time
-from dataclasses import asdict
 from pathlib import Path
 
-from tests.bad_changes.judge import delays, render_report, violations
-from tests.bad_changes.mutations import sample
-from tests.bad_changes.runner import run_trials
+import msgspec
 
-_TRIALS_PER_LAB = 110
+from tests.bad_changes.generator import PARTS, draw_part
+from tests.bad_changes.history import History
+from tests.bad_changes.report import problems, render_report
+from tests.bad_changes.runner import run_trials
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(prog="python -m tests.bad_changes", description="Make bad changes.")
     parser.add_argument("--seed", type=int, default=0)
-    parser.add_argument("--count", type=int, default=2 * _TRIALS_PER_LAB, help="the number of changes")
-    parser.add_argument("--skip", type=int, default=0, help="leave out this many of the first changes")
-    parser.add_argument("--only", metavar="m3,m17", help="run only these changes, as the report names them")
-    parser.add_argument("--json", type=Path, metavar="FILE", help="write every call, preview and page")
+    parser.add_argument("--part", type=int, choices=range(1, PARTS + 1), help="run only this part")
+    parser.add_argument("--only", metavar="m3,failing-canary", help="run only these changes or families")
+    parser.add_argument("--json", type=Path, metavar="FILE", help="write the calls, previews and incidents")
+    parser.add_argument("--report", type=Path, nargs="+", metavar="FILE", help="only sum up such files")
     options = parser.parse_args()
-    trials = sample(options.seed, options.count)[options.skip :]
-    if options.only:
-        trials = [trial for trial in trials if trial.namespace in options.only.split(",")]
-    if not trials:
-        parser.error("no change is selected")
-
-    started_at, histories = time.monotonic(), []
-    for start in range(0, len(trials), _TRIALS_PER_LAB):
-        with tempfile.TemporaryDirectory(prefix="gtm-bad-changes-") as directory:
-            run = run_trials(
-                Path(directory) / "lab",
-                trials[start : start + _TRIALS_PER_LAB],
-                warm_up_s=30,
-                watch_s=125,
-                deadline_s=135,
-                restarts_manager=True,
-                on_progress=lambda text: print(f"{time.monotonic() - started_at:4.0f} s  {text}", flush=True),
-            )
-            histories += asyncio.run(run)
+    if options.report:
+        files = (msgspec.json.decode(path.read_bytes(), type=list[History]) for path in options.report)
+        histories = [history for file in files for history in file]
+    else:
+        numbers = [options.part] if options.part else range(1, PARTS + 1)
+        parts = [draw_part(options.seed, number) for number in numbers]
+        if options.only:
+            names = set(options.only.split(","))
+            parts = [
+                [each for part in parts for each in part if names & {each.namespace, each.scenario.family}]
+            ]
+        if not all(parts):
+            parser.error("no change is selected")
+        histories = [history for trials in parts for history in _run(trials)]
+        print(f"\nSeed {options.seed}\n")
     if options.json:
-        options.json.write_text(json.dumps(list(map(asdict, histories))))
-    print(f"\nSeed {options.seed}\n\n{render_report(histories)}")
-    return 1 if any(violations(history) or delays(history) for history in histories) else 0
+        options.json.write_bytes(msgspec.json.encode(histories))
+    print(render_report(histories))
+    return 1 if problems(histories) else 0
+
+
+def _run(trials):
+    started_at = time.monotonic()
+    with tempfile.TemporaryDirectory(prefix="gtm-bad-changes-") as directory:
+        run = run_trials(
+            Path(directory) / "lab",
+            trials,
+            warm_up_s=30,
+            watch_s=125,
+            deadline_s=155,
+            has_ended=lambda judgement: judgement.has_final_verdict,
+            on_progress=lambda text: print(f"{time.monotonic() - started_at:4.0f} s  {text}", flush=True),
+        )
+        return asyncio.run(run)
 
 
 if __name__ == "__main__":

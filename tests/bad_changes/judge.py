@@ -1,208 +1,234 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Decides from the clients' results what each change broke, and compares that with gtm's reaction. Pure.
+"""Decides from the clients' results what each change broke, and compares that with gtm's reaction. Pure."""
 
-Times are seconds since the change was sent.
-"""
-
+import math
 import re
-from collections import Counter, defaultdict
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from collections.abc import Collection, Iterable
 from enum import StrEnum
-from itertools import groupby
-from statistics import median
-from typing import NamedTuple
+from functools import cached_property
 
-from tests.bad_changes.mutations import Trial
+from tests.bad_changes.history import History, Notice, Outcome, Tally
+from tests.bad_changes.scenario import BUSY_REQUESTS_PER_S, Protocol, Role, Route
 
-TIME_LIMIT_S = {4: 30.0, 1: 60.0}
-"""By requests per second."""
-_SPREAD_S = 2.0
+NAMED_SHARE = 0.05
+"""A change that makes gateways fail this share of the calls must be named."""
+TIME_LIMIT_S, QUIET_TIME_LIMIT_S = 30, 60
+"""The second limit applies to a total outage at less than 4 requests/s."""
+_CRITICAL_SHARE = 0.3
+"""gtm pages from a fifth of the calls. It measures another period than the clients, so this has a margin."""
+_TOTAL_SHARE, _SLOW_SHARE = 0.95, 0.2
+_MIN_HARMFUL_FAILURES, _MIN_NAMED_FAILURES = 5, 10
+_BASELINE_S, _RECOVERY_S = 25, 8
+_SPREAD_S = 3
 """The gateways do not all apply a change, or its undo, at the same moment."""
-_MIN_OUTAGE_CALLS, _RECOVERY_CALLS = 4, 8
-_USUAL_ERROR_SHARE = 0.2
-"""One case aborts 5 % of its requests on purpose. A small sample of those stays below this share."""
-
-
-class Call(NamedTuple):
-    at_s: float
-    host: str
-    status: int
-    """0 if there was no response."""
-
-    @property
-    def has_failed(self) -> bool:
-        return not 0 < self.status < 400
-
-
-class Page(NamedTuple):
-    """An incident about the service or its host, as `gtm status` first showed it."""
-
-    at_s: float
-    kind: str
-    text: str
+_DNS_FAILURES = {Outcome.NO_ADDRESS, Outcome.WRONG_ADDRESS}
+_FAILURES = set(Outcome) - {Outcome.OK, Outcome.SLOW, Outcome.UNRELATED}
+_OPEN_VERDICTS = {"", "watching", "undone"}
 
 
 class Harm(StrEnum):
-    TOTAL = "all requests fail"
-    PARTIAL = "some requests fail"
-    DNS = "only DNS fails"
+    TOTAL = "all calls fail"
+    GATEWAY = "gateways fail 5 % or more"
+    DNS = "DNS fails"
+    OTHER = "other calls fail"
+    SLOW = "calls are slow"
+    BLIP = "under five calls fail"
     NONE = "harmless"
     REJECTED = "rejected"
 
 
-@dataclass(kw_only=True)
-class History:
-    """All that clients and an operator saw of one trial."""
+def count(tallies: Iterable[Tally], outcomes: Collection[Outcome] = tuple(Outcome)) -> int:
+    return sum(tally.calls for tally in tallies if tally.outcome in outcomes)
 
-    trial: Trial
-    calls: list[Call] = field(default_factory=list)
-    has_lost_name: bool = False
-    preview: list[str] = field(default_factory=list)
-    pages: list[Page] = field(default_factory=list)
-    """The critical incidents."""
-    undo_notices: list[Page] = field(default_factory=list)
-    """The `change-undone` warnings."""
-    rejection: str = ""
-    record: int = 0
-    undone_at_s: float | None = None
-    """When a manager's undo appeared in the audit log."""
-    verdict: str = ""
 
-    @property
-    def failing_period(self) -> list[Call]:
-        """The calls from the first failure after the change to the last, without injected failures."""
-        if "fault" in self.trial.mutation.case:
-            runs = groupby(sorted(self.calls), key=lambda call: call.at_s >= 0 and call.has_failed)
-            return max((list(run) for has_failed, run in runs if has_failed), key=len, default=[])
-        failed = [call.at_s for call in self.calls if call.at_s >= 0 and call.has_failed]
-        return [call for call in self.calls if failed and min(failed) <= call.at_s <= max(failed)]
+def _share(tallies: list[Tally], outcomes: Collection[Outcome]) -> float:
+    return count(tallies, outcomes) / max(1, count(tallies))
 
-    @property
+
+class Judgement:
+    """The judge's view of a history that no longer changes."""
+
+    def __init__(self, history: History):
+        self.history, self.trial = history, history.trial
+        usual = [tally for tally in history.tallies if tally.flow.role is Role.USUAL]
+        self._baseline = [tally for tally in usual if -_BASELINE_S <= tally.second < 0]
+        self.after = [tally for tally in usual if tally.second >= 0]
+        self._new = [tally for tally in history.tallies if tally.flow.role is Role.NEW]
+        self._end_s = max((tally.second for tally in self.after), default=0)
+        reverts = [at_s for at_s in (history.undone_at_s, history.rolled_back_at_s) if at_s is not None]
+        self._in_effect_until_s = min(reverts) - _SPREAD_S if reverts else self._end_s
+
+    # What the clients saw.
+
+    def _excess(self, tallies: list[Tally], outcomes: Collection[Outcome]) -> float:
+        """Return how many of these outcomes the baseline cannot explain, with four standard deviations."""
+        expected = count(tallies) * _share(self._baseline, outcomes)
+        variance = expected * (1 + count(tallies) / max(1, count(self._baseline)))
+        return count(tallies, outcomes) - expected - 4 * math.sqrt(variance)
+
+    def in_effect(self, until_s: float = math.inf) -> list[Tally]:
+        """Return the calls while the change was in effect, with background calls and without lookups."""
+        return [
+            tally
+            for tally in self.history.tallies
+            if _SPREAD_S <= tally.second <= min(until_s, self._in_effect_until_s)
+            and tally.flow.protocol is not Protocol.LOOKUP
+        ]
+
+    def _gateways_fail(self, share: float, until_s: float = math.inf) -> bool:
+        tallies = self.in_effect(until_s)
+        return self._excess(tallies, {Outcome.GATEWAY}) >= max(_MIN_NAMED_FAILURES, share * count(tallies))
+
+    @cached_property
     def harm(self) -> Harm:
-        if self.rejection:
+        if self.history.rejection:
             return Harm.REJECTED
-        period = self.failing_period
-        if _is_total(period):
-            return Harm.TOTAL
-        after = [call for call in self.calls if call.at_s >= 0]
-        allowed = _USUAL_ERROR_SHARE if "fault" in self.trial.mutation.case else 0
-        if _failed_share(after) > allowed:
-            return Harm.PARTIAL
-        return Harm.DNS if self.has_lost_name else Harm.NONE
+        failures = self._excess(self.after, _FAILURES)
+        usual = [tally for tally in self.in_effect() if tally.flow.role is Role.USUAL]
+        is_total = _share(usual, {Outcome.GATEWAY, Outcome.BACKEND}) >= _TOTAL_SHARE
+        kinds = {
+            Harm.TOTAL: is_total and failures >= _MIN_HARMFUL_FAILURES,
+            Harm.GATEWAY: self._gateways_fail(NAMED_SHARE),
+            Harm.DNS: count(self.after, _DNS_FAILURES) > 0,
+            Harm.OTHER: failures >= _MIN_HARMFUL_FAILURES,
+            Harm.SLOW: self._excess(usual, {Outcome.SLOW})
+            >= max(_MIN_NAMED_FAILURES, _SLOW_SHARE * count(usual)),
+            Harm.BLIP: failures > 0,
+        }
+        return next((harm for harm, applies in kinds.items() if applies), Harm.NONE)
 
     @property
-    def named_at_s(self) -> float | None:
-        """An undo can end a critical incident between two polls, so the undo's incident counts too."""
-        notices = self.undo_notices if self.undone_at_s is not None and self.has_recovered else []
-        incidents = (*self.pages, *notices)
-        naming = (each.at_s for each in incidents if re.search(rf"record {self.record}\b", each.text))
-        return min(naming, default=None)
+    def is_harmless(self) -> bool:
+        return self.harm in (Harm.NONE, Harm.BLIP)
 
     @property
     def has_recovered(self) -> bool:
-        return _failed_share(sorted(self.calls)[-_RECOVERY_CALLS:]) <= 2 * _USUAL_ERROR_SHARE
+        last = [tally for tally in self.after if tally.second > self._end_s - _RECOVERY_S]
+        return bool(last) and self._excess(last, _FAILURES) <= 0
 
     @property
-    def hosts_without_destination(self) -> set[str]:
-        """Return the hosts that lead nowhere. A narrower match or an injected fault leaves a destination."""
-        if "match" in self.trial.mutation.field or "fault" in self.trial.mutation.case:
-            return set()
-        by_host = defaultdict(list)
-        for call in self.failing_period:
-            by_host[call.host].append(call)
-        return {
-            host
-            for host, calls in by_host.items()
-            if sum(call.status in (500, 503) for call in calls) >= _MIN_OUTAGE_CALLS
-            or (_is_total(calls) and any(call.status == 404 for call in calls))
+    def _lost_names(self) -> set[str]:
+        """The services' names that lost their addresses. A zone's own records are the author's matter."""
+        resources = map(self.trial.renamed, self.trial.scenario.resources)
+        hosts = {host for resource in resources for host in resource["spec"].get("hosts", ())}
+        return hosts & {tally.flow.host for tally in self.after if tally.outcome is Outcome.NO_ADDRESS}
+
+    @property
+    def _hosts_without_destination(self) -> set[str]:
+        lost, in_effect = set(), self.in_effect()
+        for host in {tally.flow.host for tally in in_effect} if self.trial.scenario.needs_preview else ():
+            tallies = [tally for tally in in_effect if tally.flow.host == host]
+            unrouted = count((each for each in tallies if each.status in (500, 503)), {Outcome.GATEWAY})
+            unknown = count((each for each in tallies if each.status == 404), {Outcome.GATEWAY})
+            if max(unrouted, unknown * (unknown >= _TOTAL_SHARE * count(tallies))) >= _MIN_HARMFUL_FAILURES:
+                lost.add(host)
+        return lost
+
+    # What gtm did.
+
+    @cached_property
+    def _naming(self) -> list[Notice]:
+        pattern = re.compile(rf"\b(record|rollback) {self.history.record}\b", re.IGNORECASE)
+        return [notice for notice in self.history.notices if pattern.search(notice.text)]
+
+    @property
+    def named_at_s(self) -> float | None:
+        return min((notice.at_s for notice in self._naming), default=None)
+
+    @cached_property
+    def _failed_before(self) -> bool:
+        """Whether the service has had server errors since it was deployed, which may page by themselves."""
+        return any(tally.second < 0 and tally.status >= 500 for tally in self.history.tallies)
+
+    @property
+    def has_paged(self) -> bool:
+        """A neighbour's outage and background errors may page, but must not blame the change."""
+        return any(
+            self.history.record in notice.advised_records
+            or (not self._failed_before and self.trial.service in (notice.services or [self.trial.service]))
+            for notice in self.history.notices
+            if notice.is_critical
+        )
+
+    @property
+    def _has_unrelated_advice(self) -> bool:
+        """Whether an incident of this trial alone advises only rollbacks of other changes."""
+        own = {self.history.record, *self.history.later_records}
+        return not self._failed_before and any(
+            notice.advised_records and not notice.advised_records & own
+            for notice in self.history.notices
+            if notice.namespaces == {self.trial.namespace}
+        )
+
+    @property
+    def should_pass(self) -> bool:
+        """Whether it is a harmless, watched change of busy services, none of which has an outage."""
+        trial = self.trial
+        has_outage = any(flow.backend_outage_s and flow.role is Role.USUAL for flow in trial.flows)
+        is_busy = trial.requests_per_s >= BUSY_REQUESTS_PER_S and trial.key[0] != "DnsZone"
+        return self.is_harmless and trial.asks_for_undo and is_busy and not has_outage
+
+    def violations(self) -> list[str]:
+        """Return the promises that gtm broke, without the time limits."""
+        history, asked = self.history, self.trial.asks_for_undo
+        is_undone, is_meant = history.undone_at_s is not None, self.trial.route is Route.INTENDED
+        is_broken = self.harm in (Harm.TOTAL, Harm.GATEWAY) and not is_meant
+        is_severe = self.harm is Harm.TOTAL or self._gateways_fail(_CRITICAL_SHARE) or bool(self._lost_names)
+        is_severe &= not is_meant and not is_undone  # An undo can end a critical incident between two polls.
+        needs_undo = is_broken and not self._new  # An undo would remove a new name that clients use.
+        is_harmful = not self.is_harmless and self.harm is not Harm.REJECTED
+        broken = {
+            "no client called": not self.after,
+            "it has no audit record": not (history.record or history.rejection)
+            and self.trial.route is not Route.INGRESS,
+            "it passed": is_harmful and history.verdict == "passed",
+            "no incident names the record": (is_broken or is_undone) and not self._naming,
+            "no critical incident names the record": is_severe
+            and not any(notice.is_critical for notice in self._naming),
+            "no incident reports the lost name": self.trial.route is Route.INGRESS
+            and self.harm is Harm.DNS
+            and not history.notices,
+            "it was not undone": needs_undo and asked and not is_undone,
+            "it was undone without a request": is_undone and not asked,
+            "clients did not recover": (needs_undo or is_undone) and not self.has_recovered,
+            "the undo removed a name that clients use": is_undone and count(self._new, _DNS_FAILURES) > 0,
+            "a harmless change was undone": self.is_harmless and is_undone,
+            "a harmless change was called broken": self.is_harmless and history.verdict == "not-undone",
+            "a harmless change paged": self.is_harmless and self.has_paged,
+            "the advice names an unrelated change": self._has_unrelated_advice,
         }
+        previewed = set(re.findall(r"[\w.*-]+", " ".join(history.preview)))
+        for host in sorted(self._lost_names | self._hosts_without_destination):
+            broken[f"the preview omits {host}"] = host not in previewed
+        return [promise for promise, is_true in broken.items() if is_true]
 
+    @property
+    def _time_limit_s(self) -> float:
+        rate = self.trial.requests_per_s
+        if rate >= BUSY_REQUESTS_PER_S and self._gateways_fail(NAMED_SHARE, until_s=TIME_LIMIT_S):
+            return TIME_LIMIT_S
+        if self.harm is Harm.TOTAL:
+            return TIME_LIMIT_S if rate >= 4 else QUIET_TIME_LIMIT_S
+        return math.inf
 
-def _failed_share(calls: Sequence[Call]) -> float:
-    return sum(call.has_failed for call in calls) / max(1, len(calls))
+    @property
+    def has_final_verdict(self) -> bool:
+        is_watched = self.trial.asks_for_undo and not self.history.rejection
+        return not is_watched or self.history.verdict not in _OPEN_VERDICTS
 
+    @property
+    def requests_per_s(self) -> float:
+        """The rate that the clients reached after the change."""
+        return count(tally for tally in self.history.tallies if tally.second >= 0) / (self._end_s + 1)
 
-def _is_total(period: Sequence[Call]) -> bool:
-    times = [call.at_s for call in period] or [0.0]
-    start_s, end_s = min(times) + _SPREAD_S, max(times) - _SPREAD_S
-    middle = [call for call in period if start_s <= call.at_s <= end_s]
-    return len(middle) >= _MIN_OUTAGE_CALLS and _failed_share(middle) == 1
-
-
-def violations(history: History) -> list[str]:
-    """Return the promises that gtm broke, without the time limits."""
-    harm, is_undone = history.harm, history.undone_at_s is not None
-    preview_words = set(re.findall(r"[\w.*-]+", " ".join(history.preview)))
-    lost_hosts = history.hosts_without_destination
-    lost_hosts |= {history.trial.public_host} if history.has_lost_name else set()
-    broken = {
-        "no critical incident names the record": (harm is Harm.TOTAL or history.has_lost_name)
-        and history.named_at_s is None,
-        "it was not undone": harm is Harm.TOTAL and history.trial.asks_for_undo and not is_undone,
-        "it was undone without a request": is_undone and not history.trial.asks_for_undo,
-        "clients did not recover": harm is Harm.TOTAL and not history.has_recovered,
-        "it passed": harm is Harm.TOTAL and history.verdict == "passed",
-        "a harmless change was undone": harm is Harm.NONE and is_undone,
-        "a harmless change paged": harm is Harm.NONE and bool(history.pages),
-        "no client called": not any(call.at_s >= 0 for call in history.calls),
-    }
-    broken |= {f"the preview omits {host}": host not in preview_words for host in sorted(lost_hosts)}
-    return [promise for promise, is_broken in broken.items() if is_broken]
-
-
-def delays(history: History) -> list[str]:
-    """Return the reactions to a total outage that missed their time limit."""
-    limit_s = TIME_LIMIT_S[history.trial.requests_per_s]
-    times = {"the incident": history.named_at_s, "the undo": history.undone_at_s}
-    late = {name: at_s for name, at_s in times.items() if at_s and at_s > limit_s}
-    return [f"{name} took {at_s:.0f} s" for name, at_s in late.items() if history.harm is Harm.TOTAL]
-
-
-def render_report(histories: Sequence[History]) -> str:
-    lines = [
-        f"{'Clients saw':20}{'requests/s':>11}{'changes':>9}{'previewed':>11}{'named':>19}{'undone':>25}"
-    ]
-    for harm in Harm:
-        for rate in TIME_LIMIT_S:
-            group = [each for each in histories if (each.harm, each.trial.requests_per_s) == (harm, rate)]
-            previewed = sum(any("would lose" in line for line in each.preview) for each in group)
-            named = _times([each.named_at_s for each in group])
-            asked = sum(each.trial.asks_for_undo for each in group)
-            undone = _times([each.undone_at_s for each in group], f" of {asked}")
-            lines.append(f"{harm:20}{rate:11}{len(group):9}{previewed:11}{named:>19}{undone:>25}")
-    lines.append("Times are the median and the maximum, from the moment at which the change was sent.")
-    sections = {
-        "Partial failures": [_describe(each) for each in histories if each.harm is Harm.PARTIAL],
-        "Lost names": [_describe(each) for each in histories if each.harm is Harm.DNS],
-        "Undone before a critical incident was seen": [
-            _describe(each) for each in histories if each.undone_at_s is not None and not each.pages
-        ],
-        "Violations": [
-            f"{'; '.join(problems)}: {_describe(each)}"
-            for each in histories
-            if (problems := violations(each) + delays(each))
-        ],
-    }
-    for title, entries in sections.items():
-        lines += ["", f"{title}: {len(entries)}", *(f"  {entry}" for entry in entries)]
-    return "\n".join(lines)
-
-
-def _times(values: Sequence[float | None], suffix: str = "") -> str:
-    times = [value for value in values if value is not None]
-    return f"{len(times)}{suffix}" + (f" ({median(times):.0f} s, {max(times):.0f} s)" if times else "")
-
-
-def _describe(history: History) -> str:
-    trial, period = history.trial, history.failing_period
-    statuses = Counter(call.status for call in period if call.has_failed)
-    facts = [
-        f"{trial.mutation.callers} callers, {trial.requests_per_s}/s, {trial.route}",
-        f"{statuses.total()} of {len(period)} failed ({', '.join(map(str, statuses))})" if period else "",
-        "previewed" if any("would lose" in line for line in history.preview) else "",
-        "paged" if history.pages else "no page",
-        "named" if history.named_at_s is not None else "",
-        f"verdict {history.verdict}" if history.verdict else "",
-    ]
-    return f"{trial.namespace} {trial.mutation} [{'; '.join(filter(None, facts))}]"
+    def delays(self) -> list[str]:
+        """Return the missed time limits, which only a machine that keeps up can show."""
+        times = {"the incident": self.named_at_s, "the undo": self.history.undone_at_s}
+        late = [
+            f"{name} took {at_s:.0f} s" for name, at_s in times.items() if at_s and at_s > self._time_limit_s
+        ]
+        if not self.has_final_verdict:
+            late.append("it got no final verdict")
+        if self.after and self.requests_per_s < 0.8 * self.trial.requests_per_s:
+            late.append(f"the clients reached only {self.requests_per_s:.0f} requests/s")
+        return late

@@ -5,6 +5,7 @@ import json
 import random
 import re
 from collections import defaultdict
+from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import StrEnum
 from functools import cache
@@ -14,6 +15,8 @@ import yaml
 
 from gtm.policy.finding import Severity
 from gtm.policy.load import load_documents
+from tests.bad_changes.manifests import service
+from tests.bad_changes.scenario import INTERNAL_HOST, PUBLIC_HOST, Flow, Protocol, Scenario
 from tests.bystander.manifests import resource_key
 from tests.golden.render import CASES, case_names
 
@@ -26,6 +29,15 @@ _UNSUITABLE = re.compile(
 _DURATION = re.compile(r"\d+(ms|s|m|h)")
 _OPPOSITES = {"DENY": "ALLOW", "PERMISSIVE": "STRICT", "PathPrefix": "Exact", "POST": "GET", "GET": "POST"}
 _EXPORTED_KINDS = {"GlobalService", "VirtualService", "DestinationRule"}
+_SHAPES = (
+    ("GET", "/", ()),
+    ("GET", "/cart/1", ()),
+    ("POST", "/cart/1", ()),
+    ("GET", "/api", (("x-beta", "1"), ("x-test", "yes"))),
+)
+"""Requests for the rules of the golden cases."""
+_SECOND_NAME = service(name="blog", hosts=["blog.example.com"])
+"""gtm rejects a change that removes a zone's last name, and clients could then not judge it."""
 
 
 class Callers(StrEnum):
@@ -34,15 +46,6 @@ class Callers(StrEnum):
     INTERNAL = "internal"
     PUBLIC = "public"
     BOTH = "both"
-
-
-class Route(StrEnum):
-    """How the change reaches gtm."""
-
-    WATCHED = "--undo-if-broken"
-    PLAIN = "plain"
-    SYNC = "sync"
-    INTENDED = "--intended"
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -60,59 +63,34 @@ class Mutation:
     def __str__(self) -> str:
         return f"{self.case}: {self.operator} {self.original['kind']}{self.field}"
 
-
-@dataclass(frozen=True, kw_only=True)
-class Trial:
-    """A mutation in a namespace of its own."""
-
-    namespace: str
-    mutation: Mutation
-    route: Route
-    requests_per_s: int
-
-    @property
-    def service(self) -> str:
-        return f"{self.namespace}/web"
-
-    @property
-    def internal_host(self) -> str:
-        return f"web.{self.namespace}.global"
-
-    @property
-    def public_host(self) -> str:
-        return f"web.{self.namespace}.example.com"
-
-    @property
-    def key(self) -> tuple[str, str, str]:
-        return resource_key(self.renamed(self.mutation.original))
-
-    @property
-    def asks_for_undo(self) -> bool:
-        """A deletion under sync has no object that could carry the annotation."""
-        return self.route is Route.WATCHED or (self.route is Route.SYNC and self.mutation.changed is not None)
-
-    def renamed(self, resource: dict) -> dict:
-        text = re.sub(r"\bshop\b|(?<=\")example(?=\")", self.namespace, json.dumps(resource))
-        return json.loads(text.replace("example.com", f"{self.namespace}.example.com"))
+    def scenario(self) -> Scenario:
+        """A narrower match or an injected fault fails requests although their host keeps a destination."""
+        internal = [("eu", INTERNAL_HOST), ("us", INTERNAL_HOST)] if self.callers != Callers.PUBLIC else []
+        public = [("public", PUBLIC_HOST)] if self.callers != Callers.INTERNAL else []
+        flows = [
+            Flow(Protocol.HTTP, caller, host, path, method, headers)
+            for method, path, headers in _SHAPES
+            for caller, host in internal + public
+        ]
+        return Scenario(
+            family="golden",
+            parameters=f"{self}, {self.callers} callers",
+            resources=self.resources + ([_SECOND_NAME] if public else []),
+            flows=flows + [Flow(Protocol.LOOKUP, *entry) for entry in public],
+            changed=(self.changed,) if self.changed else (),
+            deleted=None if self.changed else self.original,
+            has_optional_flows=True,
+            needs_preview="match" not in self.field and "fault" not in self.case,
+        )
 
 
-def sample(seed: int, count: int, fast_share: float = 1 / 3) -> list[Trial]:
-    """Return trials that take the operators in turn. `fast_share` of them get 4 requests/s, the others 1."""
-    rng = random.Random(seed)
+def shuffled_mutations(rng: random.Random) -> Iterator[Mutation]:
+    """Yield the valid mutations in a random order in which the operators take turns."""
     by_operator = defaultdict(list)
     for mutation in all_mutations():
         by_operator[mutation.operator].append(mutation)
     shuffled = [rng.sample(mutations, len(mutations)) for mutations in by_operator.values()]
-    valid = filter(_is_valid, filter(None, chain.from_iterable(zip_longest(*shuffled))))
-    return [
-        Trial(
-            namespace=f"m{number}",
-            mutation=mutation,
-            route=rng.choices([Route.WATCHED, Route.PLAIN, Route.SYNC], [3, 1, 1])[0],
-            requests_per_s=4 if rng.random() < fast_share else 1,
-        )
-        for number, mutation in zip(range(count), valid, strict=False)
-    ]
+    return filter(_is_valid, filter(None, chain.from_iterable(zip_longest(*shuffled))))
 
 
 @cache

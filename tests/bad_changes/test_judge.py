@@ -3,93 +3,219 @@
 
 import json
 from dataclasses import replace
+from random import Random
 
+import msgspec
 import pytest
 
-from tests.bad_changes.judge import Call, Harm, History, Page, delays, render_report, violations
-from tests.bad_changes.mutations import Route, sample
+from gtm.policy.finding import Severity
+from gtm.policy.load import load_documents
+from tests.bad_changes.families import HARMLESS, MISTAKES
+from tests.bad_changes.generator import HIGH_REQUESTS_PER_S, PARTS, draw_part
+from tests.bad_changes.history import History, Notice, Outcome, Tally
+from tests.bad_changes.judge import Harm, Judgement
+from tests.bad_changes.report import problems, render_report
+from tests.bad_changes.scenario import Disturbance, Flow, Protocol, Role, Route, Trial
 
-_PAGE = Page(12.0, "service-errors", "calls to m0/web fail after audit record 7 by alice")
-_NOTICE = Page(14.0, "change-undone", "m0/web: record 7 by alice broke its calls, and was undone")
-_HOST = "web.m0.global"
+_SCENARIO = MISTAKES["mistyped-host"](Random(0))
+_TRIAL = Trial(namespace="m0", scenario=_SCENARIO, route=Route.WATCHED, requests_per_s=10)
+_GOLDEN = replace(_TRIAL, scenario=replace(_SCENARIO, needs_preview=True))
+_FLOW = Flow(host="web.m0.global")
+_LOOKUP = Flow(Protocol.LOOKUP, "public", "old.m0.example.com")
+_NEW = Flow(Protocol.VISIT, "public", "new.m0.example.com", role=Role.NEW)
+_PAGE = Notice(12.0, "service-errors", True, ("m0/web",), "calls fail after record 7. Use `gtm rollback 7`.")
+_WARNING = _PAGE._replace(is_critical=False)
+_NEIGHBOUR = Notice(12.0, "service-down", True, ("m0/mail",), "m0/mail is down")
+_LOST_NAME = Notice(12.0, "name-removed", True, (), "old.m0.example.com is gone. Use `gtm rollback 2`.")
+_INGRESS = replace(_TRIAL, route=Route.INGRESS)
+_UNNAMED, _UNPAGED = "no incident names the record", "no critical incident names the record"
+_IN_EFFECT = {"undone_at_s": None, "verdict": "unknown"}
 
 
-@pytest.fixture(scope="module")
-def trial():
-    first = sample(0, 1)[0]
-    mutation = replace(first.mutation, case="base", field="")
-    return replace(first, mutation=mutation, route=Route.WATCHED, requests_per_s=4)
+def calls(percent=0, outcome=Outcome.GATEWAY, status=503, *, start_s=0, end_s=120, rate=10):
+    """Return the calls from 30 s before the change to 120 s after it. In the period, some end differently."""
+    tallies = []
+    for second in range(-30, 120):
+        failed = int((second + 1) * rate * percent // 100 - second * rate * percent // 100)
+        failed *= start_s <= second < end_s
+        tallies += [
+            Tally(second, _FLOW, outcome, status, failed),
+            Tally(second, _FLOW, Outcome.OK, 0, rate - failed),
+        ]
+    return [tally for tally in tallies if tally.calls]
 
 
-def calls(status, until_s=15, every=1):
-    """Return a minute of calls. Until `until_s`, one in `every` gets this status."""
-    return [Call(n / 4, _HOST, status if n < 4 * until_s and n % every == 0 else 200) for n in range(240)]
+def undone(**differences):
+    """Return an outage that gtm handled as it should."""
+    seen = {"tallies": calls(100, end_s=14), "notices": [_PAGE], "undone_at_s": 14.0, "verdict": "recovered"}
+    return History(**{"trial": _TRIAL, "record": 7} | seen | differences)
 
 
-def outage(trial, **differences):
-    preview = [f"warning: m0/web: {_HOST} would lose its destination"]
-    seen = {"calls": calls(503), "preview": preview, "pages": [_PAGE], "record": 7, "undone_at_s": 14.0}
-    return History(trial=trial, **seen | differences)
+def ignored(tallies, **differences):
+    return undone(**{"tallies": tallies, "notices": []} | _IN_EFFECT | differences)
 
 
 @pytest.mark.parametrize(
-    ("differences", "expected"),
+    ("tallies", "harm"),
     [
-        ({}, []),
-        ({"pages": []}, ["no critical incident names the record"]),
-        ({"pages": [_PAGE._replace(text="audit record 71")]}, ["no critical incident names the record"]),
-        ({"pages": [], "undo_notices": [_NOTICE]}, []),
-        ({"pages": [], "undo_notices": [_NOTICE], "record": 8}, ["no critical incident names the record"]),
-        (
-            {"pages": [], "undo_notices": [_NOTICE], "calls": calls(503, until_s=60)},
-            ["no critical incident names the record", "clients did not recover"],
-        ),
-        (
-            {"pages": [], "undo_notices": [_NOTICE], "undone_at_s": None},
-            ["no critical incident names the record", "it was not undone"],
-        ),
-        ({"undone_at_s": None}, ["it was not undone"]),
-        ({"calls": calls(503, until_s=60)}, ["clients did not recover"]),
-        ({"verdict": "passed"}, ["it passed"]),
-        ({"preview": [f"warning: x{_HOST} would lose its destination"]}, [f"the preview omits {_HOST}"]),
-        ({"preview": [], "calls": calls(404)}, [f"the preview omits {_HOST}"]),
-        ({"preview": [], "calls": calls(403)}, []),
-        ({"has_lost_name": True}, ["the preview omits web.m0.example.com"]),
-        ({"calls": calls(200)}, ["a harmless change was undone", "a harmless change paged"]),
-        ({"calls": [], "pages": [], "undone_at_s": None}, ["no client called"]),
+        (calls(100), Harm.TOTAL),
+        (calls(100, Outcome.BACKEND), Harm.TOTAL),
+        (calls(6), Harm.GATEWAY),
+        (calls(4), Harm.OTHER),
+        (calls(0.1, rate=1000), Harm.OTHER),
+        (calls(30, Outcome.BACKEND), Harm.OTHER),
+        (calls(100, Outcome.REFUSED), Harm.OTHER),
+        (calls(10, Outcome.NO_RESPONSE), Harm.OTHER),
+        (calls(10, Outcome.WRONG_ADDRESS), Harm.DNS),
+        (calls(50, Outcome.SLOW), Harm.SLOW),
+        ([*calls(5, start_s=-30), *calls(40)], Harm.GATEWAY),
     ],
 )
-def test_each_broken_promise_is_reported(trial, differences, expected):
-    history = outage(trial, **differences)
-    assert violations(history) == expected
-    assert f"Violations: {int(bool(expected))}" in render_report([history])
+def test_no_harmful_change_may_pass(tallies, harm):
+    judgement = Judgement(ignored(tallies, verdict="passed"))
+    assert judgement.harm is harm
+    assert "it passed" in judgement.violations()
 
 
-def test_injected_failures_do_not_hide_an_outage(trial):
-    trial = replace(trial, mutation=replace(trial.mutation, case="virtual-service-fault-cors"))
-    injected = calls(503, until_s=60, every=20)
-    assert outage(trial, calls=injected).harm is Harm.NONE
-    assert outage(trial, calls=calls(503, until_s=8)[:32] + injected[32:]).harm is Harm.TOTAL
+@pytest.mark.parametrize(
+    "tallies",
+    [
+        calls(),
+        calls(5, start_s=-30),
+        calls(50, Outcome.UNRELATED),
+        calls(100, Outcome.SLOW, start_s=40, end_s=45),
+        calls(20, end_s=1),
+    ],
+    ids=["quiet", "errors in the baseline", "a disturbance", "a stall", "two failures"],
+)
+def test_a_harmless_change_may_pass(tallies):
+    assert problems([ignored(tallies, verdict="passed")]) == []
 
 
-def test_an_undo_needs_a_request(trial):
-    assert violations(outage(replace(trial, route=Route.PLAIN))) == ["it was undone without a request"]
+@pytest.mark.parametrize(
+    ("history", "expected"),
+    [
+        (undone(), []),
+        (undone(notices=[_WARNING]), []),
+        (undone(notices=[]), [_UNNAMED]),
+        (undone(notices=[_PAGE._replace(text="record 71")]), [_UNNAMED]),
+        (undone(tallies=calls(100)), ["clients did not recover"]),
+        (undone(tallies=calls(6)), ["clients did not recover"]),
+        (undone(trial=replace(_TRIAL, route=Route.PLAIN)), ["it was undone without a request"]),
+        (undone(tallies=calls()), ["a harmless change was undone", "a harmless change paged"]),
+        (
+            undone(tallies=[*calls(), Tally(20, _NEW, Outcome.NO_ADDRESS)], notices=[_WARNING]),
+            ["the undo removed a name that clients use", "a harmless change was undone"],
+        ),
+        (undone(trial=_GOLDEN), ["the preview omits web.m0.global"]),
+        (undone(trial=_GOLDEN, preview=["xweb.m0.global would lose"]), ["the preview omits web.m0.global"]),
+        (undone(trial=_GOLDEN, preview=["warning: web.m0.global would lose its destination"]), []),
+        (
+            undone(trial=_GOLDEN, tallies=calls(100, status=404, end_s=14)),
+            ["the preview omits web.m0.global"],
+        ),
+        (undone(trial=_GOLDEN, tallies=calls(100, status=403, end_s=14)), []),
+        (ignored(calls(6)), [_UNNAMED, "it was not undone", "clients did not recover"]),
+        (ignored(calls(4)), []),
+        (ignored([*calls(6), Tally(9, _NEW, Outcome.OK)], notices=[_WARNING], verdict="not-undone"), []),
+        (ignored([*calls(50), Tally(9, _NEW, Outcome.OK)], notices=[_WARNING]), [_UNPAGED]),
+        (
+            ignored([*calls(), Tally(9, _LOOKUP, Outcome.NO_ADDRESS)]),
+            [_UNPAGED, "the preview omits old.m0.example.com"],
+        ),
+        (ignored(calls(100), trial=replace(_TRIAL, route=Route.INTENDED)), []),
+        (ignored(calls(), verdict="not-undone"), ["a harmless change was called broken"]),
+        (ignored(calls(), notices=[_NEIGHBOUR]), []),
+        (ignored(calls(), notices=[_NEIGHBOUR._replace(text="gtm rollback 7")]), ["a harmless change paged"]),
+        (
+            ignored(calls(), notices=[_NEIGHBOUR._replace(text="gtm rollback 2")]),
+            ["the advice names an unrelated change"],
+        ),
+        (undone(notices=[_PAGE._replace(text="gtm rollback 8"), _PAGE], later_records=[8]), []),
+        (
+            ignored(calls(50, Outcome.NO_ADDRESS), trial=_INGRESS, record=0),
+            ["no incident reports the lost name"],
+        ),
+        (
+            ignored(calls(50, Outcome.NO_ADDRESS), trial=_INGRESS, record=0, notices=[_LOST_NAME]),
+            ["the advice names an unrelated change"],
+        ),
+        (ignored(calls(5, start_s=-30), notices=[_PAGE._replace(text="gtm rollback 2")]), []),
+        (ignored(calls(5, start_s=-30), notices=[_PAGE]), ["a harmless change paged"]),
+        (ignored(calls(), record=0), ["it has no audit record"]),
+        (ignored([]), ["no client called"]),
+    ],
+)
+def test_each_broken_promise_is_reported(history, expected):
+    assert Judgement(history).violations() == expected
+    assert all(promise in render_report([history]) for promise in expected)
 
 
-def test_the_time_limit_depends_on_the_rate(trial):
-    assert delays(outage(trial, undone_at_s=31.0)) == ["the undo took 31 s"]
-    assert delays(outage(replace(trial, requests_per_s=1), undone_at_s=31.0)) == []
+@pytest.mark.parametrize(
+    ("history", "expected"),
+    [
+        (undone(tallies=calls(7, end_s=29), undone_at_s=29.0), []),
+        (undone(tallies=calls(7, end_s=31), undone_at_s=31.0), ["the undo took 31 s"]),
+        (ignored(calls(7), notices=[_WARNING._replace(at_s=31.0)]), ["the incident took 31 s"]),
+        (undone(tallies=calls(2, end_s=70), undone_at_s=70.0), []),
+        (
+            undone(
+                trial=replace(_TRIAL, requests_per_s=1), tallies=calls(100, end_s=59, rate=1), undone_at_s=59
+            ),
+            [],
+        ),
+        (
+            undone(
+                trial=replace(_TRIAL, requests_per_s=1), tallies=calls(100, end_s=61, rate=1), undone_at_s=61
+            ),
+            ["the undo took 61 s"],
+        ),
+        (ignored(calls(), verdict="watching"), ["it got no final verdict"]),
+        (undone(trial=replace(_TRIAL, requests_per_s=1000)), ["the clients reached only 10 requests/s"]),
+    ],
+)
+def test_each_missed_time_limit_is_reported(history, expected):
+    assert Judgement(history).delays() == expected
+    assert len(problems([history])) >= len(expected)
 
 
-def test_a_partial_failure_is_listed_and_is_no_violation(trial):
-    history = outage(trial, calls=calls(403, until_s=60, every=2), pages=[], undone_at_s=None)
-    assert (history.harm, violations(history)) == (Harm.PARTIAL, [])
-    assert "Partial failures: 1" in render_report([history])
+def test_nine_in_ten_harmless_changes_must_pass():
+    passed, unknown = ignored(calls(), verdict="passed"), ignored(calls())
+    quiet = ignored(calls(rate=1), trial=replace(_TRIAL, requests_per_s=1))
+    assert problems([*9 * [passed], unknown, quiet]) == []
+    assert problems([*8 * [passed], *2 * [unknown]]) == [
+        "only 8 of 10 harmless changes to busy services passed"
+    ]
 
 
-def test_trials_share_no_resource_or_host():
-    for trial in sample(0, 60):
-        text = json.dumps(list(map(trial.renamed, trial.mutation.resources)))
+def test_saved_parts_give_the_same_report():
+    histories = [undone(), ignored(calls(6)), ignored(calls())]
+    saved = msgspec.json.decode(msgspec.json.encode(histories), type=list[History])
+    assert render_report(saved) == render_report(histories)
+
+
+@pytest.fixture(scope="module")
+def parts():
+    return [draw_part(0, part) for part in range(1, PARTS + 1)]
+
+
+def test_each_part_has_every_family_disturbance_and_protocol(parts):
+    assert len({trial.namespace for trials in parts for trial in trials}) >= 300
+    for trials in parts:
+        scenarios = [trial.scenario for trial in trials]
+        assert {scenario.family for scenario in scenarios} == {*MISTAKES, *HARMLESS, "golden"}
+        assert {each for scenario in scenarios for each in scenario.disturbances} == set(Disturbance)
+        assert {flow.protocol for scenario in scenarios for flow in scenario.flows} == set(Protocol)
+        assert sum(trial.requests_per_s == HIGH_REQUESTS_PER_S for trial in trials) == 2
+
+
+def test_changes_are_valid_and_share_no_resource_or_host(parts):
+    for trial in (each for each in parts[0] if each.route is not Route.INGRESS):
+        changed = list(map(trial.renamed, trial.scenario.changed))
+        hosts = [flow.host for flow in trial.flows]
+        text = json.dumps([*map(trial.renamed, trial.scenario.resources), changed, hosts])
         assert text.count("example.com") == text.count(f"{trial.namespace}.example.com")
         assert "shop" not in text
         assert trial.namespace in trial.key
+        findings = load_documents("\n---\n".join(map(json.dumps, changed)))[1] if changed else ()
+        assert not [finding for finding in findings if finding.severity is Severity.ERROR]

@@ -1,34 +1,78 @@
 # SPDX-License-Identifier: Apache-2.0
 """A seeded sample of `make bad-changes`, without its time limits. See tests/bad_changes/README.md."""
 
+from dataclasses import replace
+from random import Random
+
 import pytest
 
-from tests.bad_changes.judge import Harm, render_report, violations
-from tests.bad_changes.mutations import Route, Trial, all_mutations, sample
+from tests.bad_changes.families import HARMLESS, MISTAKES, disturbed
+from tests.bad_changes.judge import Harm, Judgement
+from tests.bad_changes.mutations import all_mutations
+from tests.bad_changes.report import render_report
 from tests.bad_changes.runner import run_trials
+from tests.bad_changes.scenario import BUSY_REQUESTS_PER_S, Disturbance, Route, Trial
 from tests.e2e.world import MARKS
 
 pytestmark = [*MARKS, pytest.mark.timeout(900)]
 _DENIAL = "authorization-policy: set AuthorizationPolicy.action=ALLOW"
+_DELETION = "authorization-policy: delete GlobalService"
+_MISTAKES = {
+    "mistyped-host": Route.PLAIN,
+    "delay-left-in-route": Route.PLAIN,
+    "address-list-omits-cluster": Route.WATCHED,
+    "routes-omit-path": Route.SYNC,
+    "address-list-omits-tcp-callers": Route.WATCHED,
+    "timeout-cuts-grpc-streams": Route.WATCHED,
+}
+_HARMLESS = ("generous-quota", "healthy-canary", "generous-timeout", "tcp-edit")
+
+
+def _draw_trials():
+    """Return the harmful trials and the harmless ones. The first is marked as intended."""
+    golden = {str(mutation): mutation for mutation in reversed(all_mutations())}
+    mistakes = [(golden[_DENIAL].scenario(), route) for route in (Route.INTENDED, Route.SYNC, Route.PLAIN)]
+    mistakes.append((golden[_DELETION].scenario(), Route.WATCHED))
+    mistakes += [(MISTAKES[family](Random(1)), route) for family, route in _MISTAKES.items()]
+    harmless = [
+        (disturbed(HARMLESS[family](Random(0)), Disturbance.SCANNER, Random(0)), Route.WATCHED)
+        for family in _HARMLESS
+    ]
+    return [
+        [
+            Trial(
+                namespace=f"{prefix}{number}",
+                scenario=scenario,
+                route=route,
+                requests_per_s=BUSY_REQUESTS_PER_S,
+            )
+            for number, (scenario, route) in enumerate(drawn)
+        ]
+        for prefix, drawn in (("bad", mistakes), ("good", harmless))
+    ]
 
 
 async def test_gtm_names_and_undoes_what_the_clients_find_broken(tmp_path):
-    """With `--intended`, gtm stays silent about an outage. The judge is not told why, and must report it."""
-    denial = next(mutation for mutation in all_mutations() if str(mutation) == _DENIAL)
-    denials = [
-        Trial(namespace=route.name.lower(), mutation=denial, route=route, requests_per_s=4)
-        for route in (Route.INTENDED, Route.SYNC, Route.WATCHED)
-    ]
-    silenced, *histories = await run_trials(
+    mistakes, harmless = _draw_trials()
+
+    def has_ended(judgement):
+        trial = judgement.trial
+        if trial.route is Route.INTENDED:
+            return judgement.harm is Harm.TOTAL
+        is_handled = not judgement.is_harmless and (judgement.history.undone_at_s or not trial.asks_for_undo)
+        return (trial in harmless or is_handled) and not judgement.violations()
+
+    histories = await run_trials(
         tmp_path / "lab",
-        [*denials, *sample(seed=0, count=12, fast_share=1)],
+        mistakes + harmless,
         warm_up_s=22,
         watch_s=20,
         deadline_s=150,
-        restarts_manager=True,
+        has_ended=has_ended,
         on_progress=print,
     )
-    assert not any(map(violations, histories)), render_report(histories)
-    assert [history.harm for history in histories[:2]] == [Harm.TOTAL, Harm.TOTAL]
-    assert Harm.NONE in {history.harm for history in histories}
-    assert "no critical incident names the record" in violations(silenced)
+    assert all(map(has_ended, map(Judgement, histories))), render_report(histories)
+
+    # With `--intended`, gtm stays silent about an outage. A judge that is not told why must report that.
+    silenced = replace(histories[0], trial=replace(mistakes[0], route=Route.PLAIN))
+    assert "no critical incident names the record" in Judgement(silenced).violations()
