@@ -39,8 +39,14 @@ from gtm.model.world import World
 from gtm.routing.calls import change_samples, failing_callers, unwatched_clusters
 
 _MIN_SHARE, _CRITICAL_SHARE = 0.01, 0.2
+_HIDDEN_SHARE = 0.05
+"""A change does not pass if the usual failures could hide that it fails this share of the calls."""
+_LIKELY, _SURE = 2, 3
+"""Standard deviations."""
 
-_CONFIGURED = frozenset({Outcome.DENIED, Outcome.LIMITED, Outcome.REDIRECTED, Outcome.REJECTED})
+_CONFIGURED = frozenset(
+    {Outcome.DENIED, Outcome.LIMITED, Outcome.REDIRECTED, Outcome.UNROUTED, Outcome.REJECTED}
+)
 """Only the gateways' configuration causes these."""
 _IN_TRANSIT = frozenset({Outcome.UNDELIVERED, Outcome.TIMEOUT, Outcome.CUT})
 """The gateways cause these too, but so does a backend that restarts or hangs."""
@@ -48,9 +54,9 @@ _OUTCOMES_BY_KIND: Mapping[str, frozenset[Outcome]] = {
     **dict.fromkeys(("AuthorizationPolicy", "RequestAuthentication"), frozenset({Outcome.DENIED})),
     **dict.fromkeys(("QuotaSpec", "QuotaSpecBinding"), frozenset({Outcome.LIMITED})),
     **dict.fromkeys(("DnsZone", "DnsPublication", "Witness", "DrillPlan", "RecoveryPlan"), frozenset()),
-    "DestinationRule": _IN_TRANSIT | {Outcome.REJECTED},
+    "DestinationRule": _IN_TRANSIT | {Outcome.REJECTED, Outcome.BACKEND},
 }
-"""The failures that a resource can cause at the gateways. The other kinds can cause all."""
+"""The failures that a resource can cause. The other kinds can cause all, unless their edit rules some out."""
 _PREDICATES: Mapping[str, str] = {
     Outcome.CUT: "are cut after their headers",
     Outcome.ABANDONED: "get no response",
@@ -132,7 +138,7 @@ class _Excess(NamedTuple):
 
     @property
     def has_fallen(self) -> bool:
-        return _is_clear(-self.excess, self.variance, NOISE_DEVIATIONS / 2)
+        return _is_clear(-self.excess, self.variance, _LIKELY)
 
 
 @dataclass(frozen=True, slots=True)
@@ -159,17 +165,28 @@ class _Calls:
     def lost_successes(self) -> float:
         """The successes that are missing, or 0 if chance can explain that."""
         lost = self.usual_successes - self.successes
-        variance = sum(each.variance(each.usual_per_s * each.window_s) for each in self.samples.values())
-        return lost if _is_clear(lost, variance) else 0.0
+        return lost if _is_clear(lost, self._variance, NOISE_DEVIATIONS) else 0.0
+
+    @property
+    def _variance(self) -> float:
+        usual = ((each, each.usual_per_s * each.window_s) for each in self.samples.values())
+        return sum(each.dispersion * each.variance(count, count) for each, count in usual)
+
+    def are_added(self, count: float, deviations: float) -> bool:
+        """Return whether so many calls have come on top of the usual successes, as a scanner's do."""
+        gained = self.successes - self.usual_successes
+        return abs(gained) < count / 2 and _is_clear(count + gained, self._variance, deviations)
 
     def excesses(self) -> list[_Excess]:
         """The highest status, and the slowest calls, come first."""
-        excess, variance = (defaultdict[tuple[str, int], float](float) for _ in range(2))
+        excess, expected, variance = (defaultdict[tuple[str, int], float](float) for _ in range(3))
         for sample in self.samples.values():
             for each in sample.outcomes:
                 excess[each.outcome, each.status] += each.count - each.expected
-                variance[each.outcome, each.status] += sample.variance(each.expected)
-        return [_Excess(*kind, excess[kind], variance[kind]) for kind in sorted(excess, reverse=True)]
+                expected[each.outcome, each.status] += each.expected
+                variance[each.outcome, each.status] += sample.variance(each.count, each.expected)
+        kinds = sorted(excess, reverse=True)
+        return [_Excess(*kind, excess[kind], variance[kind] if expected[kind] else 0.0) for kind in kinds]
 
     def describe(self, count: float, example: OutcomeCount | _Excess) -> str:
         predicate = _PREDICATES.get(example.outcome, "get status {status} from the gateways")
@@ -284,14 +301,19 @@ def _calls_since(world: World, change: RecentChange) -> list[_Calls]:
 
 def _possible_outcomes(change: RecentChange) -> frozenset[Outcome]:
     """A manager forgets the resources of an old change, which may then have caused any failure."""
-    kinds = {name.partition("/")[0] for name in change.resources} or {""}
-    return frozenset().union(*(_OUTCOMES_BY_KIND.get(kind, _CONFIGURED | _IN_TRANSIT) for kind in kinds))
+    ruled_out, everything = dict(change.scope.ruled_out), _CONFIGURED | _IN_TRANSIT | {Outcome.BACKEND}
+    return frozenset(
+        outcome
+        for name in change.resources or ("",)
+        for outcome in _OUTCOMES_BY_KIND.get(name.partition("/")[0], everything)
+        if outcome not in ruled_out.get(name, ())
+    )
 
 
 def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, calls: _Calls) -> Iterator[Harm]:
     """Apply the first rule."""
     is_disturbed = _disturbance(world, plan, calls.service) is not None
-    possible = _possible_outcomes(change) - (_IN_TRANSIT if is_disturbed else frozenset())
+    possible = _possible_outcomes(change) & (_CONFIGURED if is_disturbed else _CONFIGURED | _IN_TRANSIT)
 
     def is_blamed(each: OutcomeCount) -> bool:
         follows_change = each.began_after == change.record or each.began_s < SETTLE_S
@@ -306,12 +328,14 @@ def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, cal
     blamed = [
         (name, each) for name, sample in calls.samples.items() for each in sample.failures if is_blamed(each)
     ]
-    count = sum(each.new for _, each in blamed)
+    count = sum(_new_failures(calls.samples[name], each) for name, each in blamed)
     # Calls that failed in another way before are no worse off.
     replaced = sum(
         -each.excess for each in calls.excesses() if each.outcome != Outcome.SLOW and each.has_fallen
     )
     if count < max(MIN_CALLS, 2 * replaced) or not any(each.is_ongoing for _, each in blamed):
+        return
+    if _may_be_scanner(calls, count, [each for _, each in blamed]):
         return
     # After the watch, only the clusters with failures have a sample.
     elsewhere_per_s = 0.0 if calls.is_tcp else _load_elsewhere(world, calls.service, calls.samples)
@@ -324,6 +348,26 @@ def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, cal
             clusters=tuple(sorted({name for name, _ in blamed})),
             outcomes=frozenset(each.outcome for _, each in blamed),
         )
+
+
+def _new_failures(sample: ChangeSample, each: OutcomeCount) -> float:
+    """Those beyond the baseline's peak are new, and those beyond its mean if that is clearly exceeded."""
+    excess, variance = each.count - each.expected, sample.variance(each.count, each.expected)
+    return max(each.new, excess if _is_clear(excess, variance, NOISE_DEVIATIONS) else 0.0)
+
+
+def _may_be_scanner(calls: _Calls, count: float, failures: Sequence[OutcomeCount]) -> bool:
+    """A scanner adds calls, and harm replaces successes. It takes some reports to see which has happened."""
+    if calls.lost_successes or any(
+        each.outcome not in (Outcome.DENIED, Outcome.UNROUTED) for each in failures
+    ):
+        return False
+    began_s = min(each.began_s for each in failures)
+    if max(each.window_s for each in calls.samples.values()) - began_s < 2 * SETTLE_S:
+        return True
+    if began_s >= SETTLE_S:  # The calls have survived the change so far.
+        return calls.usual_successes - calls.successes < count / 2
+    return calls.are_added(count, _LIKELY)
 
 
 def _outages(world: World, plan: RoutingPlan, change: RecentChange) -> Iterator[Harm]:
@@ -391,19 +435,29 @@ def _doubts_about_calls(change: RecentChange, calls: _Calls) -> Iterator[_Doubt]
     own = _CONFIGURED & possible
     for each in calls.excesses():
         outcome, excess = each.outcome, each.excess
-        if not _is_clear(excess, each.variance, NOISE_DEVIATIONS / (2 if outcome in possible else 1)):
-            continue
-        text = calls.describe(excess, each)
+        is_clear = _is_clear(excess, each.variance, _LIKELY if outcome in possible else _SURE)
+        text, is_shared = calls.describe(excess, each), calls.service == SHARED_HOSTS
+        is_large = excess >= _MIN_SHARE * calls.total and not is_shared
         if outcome == Outcome.SLOW:
-            if excess >= max(MIN_CALLS, _MIN_SHARE * calls.total) and not has_slow_calls:
+            if is_clear and is_large and excess >= MIN_CALLS and not has_slow_calls:
                 has_slow_calls = True
                 yield _Doubt(UnknownCause.SLOWER, f"{text}, at least twice as long as before", calls.service)
-        elif outcome in own or (calls.service != SHARED_HOSTS and excess >= _MIN_SHARE * calls.total):
+        elif outcome == Outcome.REDIRECTED and outcome not in possible and calls.are_added(excess, _SURE):
+            continue  # The redirects do not loop, and clients follow them.
+        elif is_clear and (is_large or (outcome in own and excess >= MIN_CALLS / 2)):
             yield _Doubt(UnknownCause.FAILURES, text, calls.service)
+        elif outcome in possible and not is_shared and _can_hide_harm(calls, each):
+            text = f"the usual failures of {calls.service} with status {each.status} could hide new ones"
+            yield _Doubt(UnknownCause.UNMEASURED, text, calls.service)
     # Callers that cannot resolve the name or connect reach no gateway, so a loss of traffic is no success.
     if calls.lost_successes > calls.successes and calls.total < calls.usual_successes / 2:
         text = f"most {'connections' if calls.is_tcp else 'calls'} to {calls.service} have stopped arriving"
         yield _Doubt(UnknownCause.LITTLE_TRAFFIC, text, calls.service)
+
+
+def _can_hide_harm(calls: _Calls, each: _Excess) -> bool:
+    most = each.excess + _SURE * math.sqrt(each.variance)
+    return calls.successes > 0 and most >= max(MIN_CALLS, _HIDDEN_SHARE * calls.successes)
 
 
 def _other_doubts(
@@ -449,7 +503,7 @@ def _is_down(plan: RoutingPlan, service: ServiceName) -> bool:
     return not any(each.healthy or each.degraded for each in plan.services[service].clusters.values())
 
 
-def _is_clear(excess: float, variance: float, deviations: float = NOISE_DEVIATIONS) -> bool:
+def _is_clear(excess: float, variance: float, deviations: float) -> bool:
     """Return whether chance cannot explain a difference. It can explain one or two calls of any kind."""
     return excess > 2 and excess > deviations * math.sqrt(variance)
 

@@ -32,8 +32,10 @@ class Outcome(StrEnum):
     DENIED = "denied"
     LIMITED = "limited"
     REDIRECTED = "redirected"
+    UNROUTED = "unrouted"
+    """The call matches no route."""
     REJECTED = "rejected"
-    """Any other error with which the gateway responds by its configuration, such as a 404 without a route."""
+    """Any other error with which the gateway responds by its configuration, such as a fault's abort."""
     UNDELIVERED = "undelivered"
     """The gateway has no healthy upstream, its connection fails, or a circuit breaker is full."""
     TIMEOUT = "timeout"
@@ -85,6 +87,8 @@ class ChangeSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     baseline_s: float = 0.0
     usual_per_s: float = 0.0
     """The baseline's successes per second."""
+    dispersion: float = 1.0
+    """Their variance over their mean: 1 for independent callers, less for steady ones, more for bursts."""
     window_s: float = 0.0
     successes: RequestCount = 0
     outcomes: tuple[OutcomeCount, ...] = ()
@@ -101,6 +105,6 @@ class ChangeSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     def is_failing(self) -> bool:
         return any(each.is_ongoing for each in self.failures)
 
-    def variance(self, expected: float) -> float:
-        """Both a count and the baseline that predicts it are random."""
-        return expected * (1 + self.window_s / (self.baseline_s or math.inf))
+    def variance(self, count: float, expected: float) -> float:
+        """Return the variance of their difference, if both the count and the baseline come from one rate."""
+        return expected + count * self.window_s / (self.baseline_s or math.inf)

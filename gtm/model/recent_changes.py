@@ -65,6 +65,8 @@ class ChangeScope(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True)
     """The names that lose their addresses. Only a watched change lists these."""
     unmeasured: tuple[str, ...] = ()
     """The parts whose clients reach no gateway, each as a noun phrase."""
+    ruled_out: tuple[tuple[DocumentName, tuple[str, ...]], ...] = ()
+    """For some resources, each `Outcome` that their kind can cause, but this edit cannot."""
 
 
 class ChangeRecord(msgspec.Struct, frozen=True, kw_only=True):

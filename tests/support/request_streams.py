@@ -28,7 +28,7 @@ _OUTCOMES = {
     ABANDONED: Outcome.ABANDONED,
     301: Outcome.REDIRECTED,
     403: Outcome.DENIED,
-    404: Outcome.REJECTED,
+    404: Outcome.UNROUTED,
     429: Outcome.LIMITED,
     503: Outcome.UNDELIVERED,
 }

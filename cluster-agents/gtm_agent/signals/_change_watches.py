@@ -9,6 +9,7 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import dropwhile
+from statistics import median_low
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -168,7 +169,7 @@ class ChangeWatches:
 
 
 def _start(change: SeenChange, series: _Series, history: Sequence[_Interval]) -> ChangeSample:
-    baseline = list(dropwhile(lambda each: not each.counts, history))
+    baseline = _since_traffic_began(history)
     baseline_s = sum(each.duration_s for each in baseline)
     total = sum((each.counts for each in baseline), Counter[_Kind]())
     outcomes = (
@@ -188,8 +189,27 @@ def _start(change: SeenChange, series: _Series, history: Sequence[_Interval]) ->
         is_intended=change.is_intended,
         baseline_s=round(baseline_s, 2),
         usual_per_s=round(total[_SUCCESS] / baseline_s, 3) if baseline else 0.0,
+        dispersion=round(_dispersion(baseline), 2),
         outcomes=tuple(outcomes),
     )
+
+
+def _since_traffic_began(history: Sequence[_Interval]) -> Sequence[_Interval]:
+    """Omit the stray calls before the traffic began, and the interval in which it did."""
+    level = median_low([each.counts.total() for each in history[-len(history) // 4 :]] or [0])
+    least = level / 2 if level >= MIN_CALLS else 1
+    baseline = list(dropwhile(lambda each: each.counts.total() < least, history))
+    return baseline[1:] if least > 1 and 2 < len(baseline) < HISTORY_INTERVALS else baseline
+
+
+def _dispersion(baseline: Sequence[_Interval]) -> float:
+    """A short baseline can be steady by chance, so one interval of independent calls is added."""
+    successes = sum(each.counts[_SUCCESS] for each in baseline)
+    if not successes:
+        return 1.0
+    per_s = successes / sum(each.duration_s for each in baseline)
+    pairs = ((each.counts[_SUCCESS], per_s * each.duration_s) for each in baseline)
+    return (1 + sum((count - mean) ** 2 / mean for count, mean in pairs)) / len(baseline)
 
 
 def _peak_per_s(baseline: Sequence[_Interval], kind: _Kind) -> float:

@@ -113,10 +113,10 @@ async def test_a_gateway_tells_its_own_failures_from_a_callers_cancellation(
         assert {(each.host_service, each.outcome, each.status) for each in total(eu, "failed_responses")} == {
             ("shop/web", Outcome.REDIRECTED, 301),
             ("shop/web", Outcome.DENIED, 403),
-            ("shop/web", Outcome.REJECTED, 404),
+            ("shop/web", Outcome.UNROUTED, 404),
             ("shop/web", Outcome.REJECTED, 503),
             ("shop/download", Outcome.CUT, 200),
             ("shop/stream", Outcome.CUT, 200),
-            ("shop/stream", Outcome.REJECTED, 404),
+            ("shop/stream", Outcome.UNROUTED, 404),
         }
         assert mesh.refusals == []

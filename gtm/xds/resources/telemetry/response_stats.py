@@ -90,7 +90,7 @@ def _classify(code: int, failure_status: int | None, grpc_code: str, flags: set[
         return HTTPStatus.OK, Outcome.CUT
     status = failure_status or (HTTPStatus.INTERNAL_SERVER_ERROR if code == HTTPStatus.OK else code)
     if "NR" in flags:
-        return HTTPStatus.NOT_FOUND, Outcome.REJECTED
+        return HTTPStatus.NOT_FOUND, Outcome.UNROUTED
     # The flags of an earlier attempt stay, although a retry has reached the backend.
     if status >= HTTPStatus.INTERNAL_SERVER_ERROR and flags & (_TIMEOUT_FLAGS | _UNDELIVERED_FLAGS):
         return status, Outcome.TIMEOUT if flags & _TIMEOUT_FLAGS else Outcome.UNDELIVERED
