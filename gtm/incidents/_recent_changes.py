@@ -1,16 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
 """Names the changes that preceded an incident, and says how to undo them."""
 
+import re
 from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from gtm.incidents.change_verdict import failed_as_often_before
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.removed_names import names_removed_by, recorded_removals
 from gtm.incidents.wording import CHECK_RELEASE, abbreviate_names
 from gtm.model.ids import ServiceName
 from gtm.model.incident import Incident, IncidentSeverity
-from gtm.model.recent_changes import RecentChange
+from gtm.model.recent_changes import WATCH_WINDOW_S, RecentChange
 from gtm.model.world import World
 
 _RECENT_S = 600.0
@@ -35,7 +37,7 @@ def changes_before(incident: Incident, world: World, facts: LocalProcessHealth) 
         if start - _RECENT_S <= change.plan_time <= start + _START_TOLERANCE_S and not change.undoes
     ]
     if incident.kind != "name-removed":
-        return [change for change in recent if any(map(change.affects, incident.services))]
+        return [change for change in recent if _is_suspect(change, incident, world, facts)]
     removals = recorded_removals(world, facts.recent_changes)
     explained = removals.keys() | facts.unexported_hosts
     suspects = {record for record, _ in removals.values()} | {
@@ -45,6 +47,26 @@ def changes_before(incident: Incident, world: World, facts: LocalProcessHealth) 
         if name not in explained and _can_concern(change, facts.service_by_removed_host.get(name))
     }
     return [change for change in in_effect if change.record in suspects]
+
+
+def _is_suspect(change: RecentChange, incident: Incident, world: World, facts: LocalProcessHealth) -> bool:
+    """Undoing a change ends no errors that are older, nor those of a service that it created."""
+    services = [name for name in incident.services if change.affects(name)]
+    if incident.kind not in ("service-errors", "client-errors"):
+        return bool(services)
+    previous = next((each for each in facts.previous_incidents if each.id == incident.id), None)
+    # The agents drop their baselines after the watch, so a change that was cleared by then stays cleared.
+    was_cleared = (
+        previous is not None
+        and world.clock - change.plan_time > WATCH_WINDOW_S
+        and not re.search(
+            rf"\b(record|rollback) {change.record}\b", f"{previous.summary} {previous.next_step}"
+        )
+    )
+    return not was_cleared and any(
+        name not in change.scope.created and not failed_as_often_before(world, change, name)
+        for name in services
+    )
 
 
 def _can_concern(change: RecentChange, owner: ServiceName | None) -> bool:

@@ -162,9 +162,13 @@ class _Calls:
         return sum(sample.usual_per_s * sample.window_s for sample in self.samples.values())
 
     @property
+    def missing_successes(self) -> float:
+        return self.usual_successes - self.successes
+
+    @property
     def lost_successes(self) -> float:
         """The successes that are missing, or 0 if chance can explain that."""
-        lost = self.usual_successes - self.successes
+        lost = self.missing_successes
         return lost if _is_clear(lost, self._variance, NOISE_DEVIATIONS) else 0.0
 
     @property
@@ -172,10 +176,15 @@ class _Calls:
         usual = ((each, each.usual_per_s * each.window_s) for each in self.samples.values())
         return sum(each.dispersion * each.variance(count, count) for each, count in usual)
 
+    def are_replacing(self, count: float) -> bool:
+        """Return whether so many calls have probably taken the place of successes."""
+        missing = self.missing_successes
+        return missing > count / 2 and _is_clear(missing, self._variance, _LIKELY)
+
     def are_added(self, count: float, deviations: float) -> bool:
         """Return whether so many calls have come on top of the usual successes, as a scanner's do."""
-        gained = self.successes - self.usual_successes
-        return abs(gained) < count / 2 and _is_clear(count + gained, self._variance, deviations)
+        missing = self.missing_successes
+        return abs(missing) < count / 2 and _is_clear(count - missing, self._variance, deviations)
 
     def excesses(self) -> list[_Excess]:
         """The highest status, and the slowest calls, come first."""
@@ -261,6 +270,16 @@ def _failing_records(world: World) -> dict[int, bool]:
     return records
 
 
+def failed_as_often_before(world: World, change: RecentChange, service: ServiceName) -> bool:
+    """Return whether the baseline explains the failures that a service has had since a change."""
+    kinds = [
+        each for calls in _calls_since(world, change) if calls.service == service for each in calls.excesses()
+    ]
+    failures = [each for each in kinds if each.outcome != Outcome.SLOW]
+    has_risen = any(_is_clear(each.excess, each.variance, _SURE) for each in failures)
+    return any(each.variance for each in failures) and not has_risen
+
+
 def is_outage(world: World, service: ServiceName, failing: Mapping[ClusterName, ResponseSample]) -> bool:
     """Return whether these failures replace the service's successes. Other clusters' calls all succeed."""
     if sum(sample.expected for sample in failing.values() if sample.window_s >= SETTLE_S) < 2 * MIN_CALLS:
@@ -323,7 +342,8 @@ def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, cal
             return each.began_s < ONSET_S and each.reports > 2
         # A redirect that clients follow, and a scanner that starts later, add calls and replace none.
         may_be_added = each.outcome == Outcome.REDIRECTED or each.began_s >= ONSET_S
-        return each.reports > 1 and (not may_be_added or calls.lost_successes > 0)
+        is_quota = each.outcome == Outcome.LIMITED and calls.are_replacing(each.new)
+        return each.reports > 1 and (not may_be_added or is_quota or calls.lost_successes > 0)
 
     blamed = [
         (name, each) for name, sample in calls.samples.items() for each in sample.failures if is_blamed(each)
@@ -358,15 +378,14 @@ def _new_failures(sample: ChangeSample, each: OutcomeCount) -> float:
 
 def _may_be_scanner(calls: _Calls, count: float, failures: Sequence[OutcomeCount]) -> bool:
     """A scanner adds calls, and harm replaces successes. It takes some reports to see which has happened."""
-    if calls.lost_successes or any(
-        each.outcome not in (Outcome.DENIED, Outcome.UNROUTED) for each in failures
-    ):
+    is_drawn_by_scans = all(each.outcome in (Outcome.DENIED, Outcome.UNROUTED) for each in failures)
+    if not is_drawn_by_scans or calls.lost_successes or calls.are_replacing(count):
         return False
     began_s = min(each.began_s for each in failures)
     if max(each.window_s for each in calls.samples.values()) - began_s < 2 * SETTLE_S:
         return True
     if began_s >= SETTLE_S:  # The calls have survived the change so far.
-        return calls.usual_successes - calls.successes < count / 2
+        return calls.missing_successes < count / 2
     return calls.are_added(count, _LIKELY)
 
 

@@ -65,7 +65,8 @@ def _gateway_load(counts):
 class Streams:
     """Two services that run in us, and their callers in eu and us."""
 
-    def __init__(self, seed=0):
+    def __init__(self, seed=0, has_incidents=True):
+        self._has_incidents, self.sent = has_incidents, Counter()
         self._random = random.Random(seed)
         self._sites = {name: SimpleNamespace(loads=[]) for name in ("eu", "us")}
         self._pending = {name: Counter() for name in self._sites}
@@ -125,12 +126,13 @@ class Streams:
             load = _gateway_load(counts)
             self._peak_rates[name].update(load.total_rps_by_service)
             self._sites[name].loads.append(load)
+            self.sent.update(counts)
             counts.clear()
         loads = {name: Map({"0": _load_report(name, rates)}) for name, rates in self._peak_rates.items()}
         world = self.feed.add_to(self.fleet.world()).evolve(clock=self.now_s, loads=Map(loads))
         self.world = self.edit_world(world)
         facts = LocalProcessHealth(previous_incidents=self.incidents, recent_changes=self.changes)
-        found = compute_incidents(self.world, self.plan, facts)
+        found = compute_incidents(self.world, self.plan, facts) if self._has_incidents else []
         self.warnings = [each for each in found if each.severity == "warning"]
         self.incidents = [each for each in found if each.severity == "critical"]
         for incident in self.incidents:

@@ -16,7 +16,7 @@ from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.persistent_map import Map
 from gtm.model.recent_changes import ChangeScope, UndoState
 from gtm.model.report import GatewayStatus
-from gtm.model.signals import ABANDONED, RESPONSES_SHARD, ResponseSample, SignalReport
+from gtm.model.signals import ABANDONED, RESPONSES_SHARD, ResponseSample, Signal, SignalReport
 from gtm.model.vote import WitnessHeartbeat
 from tests.support.request_streams import CART, SLOW, TCP, TCP_DENIED, UNKNOWN_HOST, WEB, Streams, calls
 from tests.support.tables import rows
@@ -24,6 +24,7 @@ from tests.support.tables import rows
 POLICY, ROUTE, SERVICE = (
     f"{kind}/{WEB}" for kind in ("AuthorizationPolicy", "VirtualService", "GlobalService")
 )
+KEEPS_ROUTES = ChangeScope(ruled_out=((ROUTE, (Outcome.UNROUTED, Outcome.DENIED, Outcome.REDIRECTED)),))
 CUT = (200, Outcome.CUT)
 INCIDENT = f"service-errors/{WEB}"
 
@@ -158,11 +159,87 @@ def test_harmless_changes_pass_beside_scanners_errors_slow_calls_and_an_idle_ser
     usual, verdicts = (*mix(rate, 0.02, 503), *noise), []
     for seed in range(seeds):
         streams = Streams(seed).run(60, *usual)
-        change = streams.change(WEB, CART, resources=(ROUTE,))
+        change = streams.change(WEB, CART, resources=(ROUTE,), scope=KEEPS_ROUTES)
         verdicts.append(streams.run(120, *usual).judge(change).verdict)
         assert streams.opened == {}
     assert Verdict.BROKEN not in verdicts
     assert verdicts.count(Verdict.PASSED) >= 0.9 * seeds
+
+
+def verdicts_by_seed(before, after, seconds=120, **fields):
+    """Return the last verdict of each of 20 runs, or `BROKEN` if it ever had that."""
+    found = []
+    for seed in range(20):
+        streams = Streams(seed, has_incidents=False).run(60, *before)
+        change = streams.change(**{"resources": (ROUTE,), **fields})
+        seen = [streams.run(5, *after).judge(change).verdict for _ in range(seconds // 5)]
+        found.append(Verdict.BROKEN if Verdict.BROKEN in seen else seen[-1])
+    return found
+
+
+@pytest.mark.parametrize("status", [404, 500])
+def test_no_harm_passes_behind_usual_failures_of_the_same_kind(status):
+    noise = calls(1, status)
+    assert Verdict.PASSED not in verdicts_by_seed([calls(10), noise], [*mix(10, 0.05, status), noise])
+
+
+def test_rare_errors_do_not_keep_harmless_changes_from_passing():
+    usual = [calls(10), calls(0.02, 403), calls(0.03, 404), calls(0.05, 503), calls(0.05, 500)]
+    assert verdicts_by_seed(usual, usual).count(Verdict.PASSED) >= 18
+
+
+@rows(
+    ("scanner", "fields"),
+    {
+        "the change keeps every route": (calls(1, 404), {"scope": KEEPS_ROUTES}),
+        "the successes go on": (calls(6, 403), {"resources": (POLICY,)}),
+    },
+)
+def test_a_scanner_that_starts_with_a_change_does_not_break_it(scanner, fields):
+    assert Verdict.BROKEN not in verdicts_by_seed([calls(10)], [calls(10), scanner], 40, **fields)
+
+
+@pytest.mark.parametrize("status", [403, 404, 503])
+def test_5_percent_are_named_within_30_s_once_ten_calls_have_failed(status):
+    """Of callers at random times, fewer than ten fail within 30 s in one run of 14."""
+    for seed in range(20):
+        streams = Streams(seed, has_incidents=False).run(60, calls(10))
+        change = streams.change(resources=(ROUTE,))
+        streams.run(30, *mix(10, 0.05, status))
+        has_ten = streams.sent[WEB, status] >= 10
+        assert (streams.judge(change).verdict is Verdict.BROKEN) == has_ten, seed
+
+
+@rows(
+    ("scope", "after", "expected"),
+    {
+        "clients follow it": (KEEPS_ROUTES, [calls(100), calls(30, 301)], Verdict.PASSED),
+        "clients do not": (KEEPS_ROUTES, mix(100, 0.3, 301), UnknownCause.FAILURES),
+        "it may loop": (ChangeScope(), [calls(100), calls(30, 301)], UnknownCause.FAILURES),
+    },
+)
+def test_a_redirect_passes_only_if_it_cannot_loop_and_the_successes_go_on(scope, after, expected):
+    streams = Streams().run(60, calls(100))
+    change = streams.change(resources=(ROUTE,), scope=scope)
+    assert outcome(streams.run(60, *after), change) is expected
+
+
+@rows(
+    ("before", "scope", "is_named"),
+    {
+        "the errors are new": ([calls(10)], ChangeScope(), True),
+        "they are older": (mix(10, 0.3, 500), ChangeScope(), False),
+        "the change created the service": ([], ChangeScope(created=(WEB,)), False),
+    },
+)
+def test_an_incident_advises_only_a_rollback_that_can_end_a_backends_errors(before, scope, is_named):
+    streams = Streams().run(60, *before)
+    streams.change(resources=(ROUTE,), scope=scope)
+    signals = Map({ServiceKey.parse(WEB): Map({"us": Signal(attempts=600, errors=180, window_s=60.0)})})
+    streams.run(20, *mix(10, 0.3, 500)).edit_world = lambda world: world.evolve(signals=signals)
+    for seconds in (5, 150):  # The second is after the watch.
+        (incident,) = named(streams.run(seconds, *mix(10, 0.3, 500)))
+        assert ("`gtm rollback 1`" in incident.next_step) is is_named
 
 
 def test_a_shutdown_of_some_callers_excuses_no_later_change():

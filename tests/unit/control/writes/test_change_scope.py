@@ -15,12 +15,12 @@ from tests.support.tables import rows
 HTTP, TCP = {"name": "main", "port": 80}, {"name": "db", "port": 5432, "protocol": "TCP"}
 
 
-def zone(*addresses):
+def zone(*addresses, more=()):
     spec = {
         "origin": "example.org",
         "ns": ["ns.example.net"],
         "soa": {"mname": "ns.example.net", "rname": "dns.example.net"},
-        "records": [{"name": "www", "type": "A", "values": [each]} for each in addresses],
+        "records": [{"name": "www", "type": "A", "values": [each]} for each in addresses] + list(more),
     }
     return DnsZone.model_validate({"metadata": {"name": "example"}, "spec": spec})
 
@@ -49,6 +49,28 @@ def test_a_part_whose_clients_reach_no_gateway_is_unmeasured(old, new, expected)
     (part,) = change_scope(world_of(old), [new], ()).unmeasured
     assert expected in part
     assert change_scope(world_of(new), [new], ()) == ChangeScope()
+
+
+@rows(
+    ("record", "is_measured"),
+    {
+        "an address for an unused name": ({"name": "docs", "type": "A", "values": ["192.0.2.5"]}, True),
+        "another address for a name": (
+            {"name": "WWW.example.org.", "type": "AAAA", "values": ["::1"]},
+            False,
+        ),
+        "an address for a service's name": ({"name": "web", "type": "A", "values": ["192.0.2.5"]}, False),
+        "a mail policy": ({"name": "_dmarc", "type": "TXT", "values": ["v=DMARC1; p=reject"]}, False),
+    },
+)
+def test_a_zone_can_pass_if_it_keeps_every_answer(record, is_measured):
+    world = World(documents=Map({each.key: each for each in (zone("192.0.2.1"), web())}))
+    assert (not change_scope(world, [zone("192.0.2.1", more=[record])], ()).unmeasured) is is_measured
+
+
+def test_a_new_name_can_hide_a_wildcard():
+    wildcard, name = ({"name": each, "type": "A", "values": ["192.0.2.5"]} for each in ("*", "docs"))
+    assert change_scope(world_of(zone(more=[wildcard])), [zone(more=[wildcard, name])], ()).unmeasured
 
 
 @pytest.mark.parametrize("is_new", [True, False])
