@@ -102,6 +102,10 @@ class Judgement:
         return self.harm in (Harm.NONE, Harm.BLIP)
 
     @property
+    def is_severe(self) -> bool:
+        return self.harm is Harm.TOTAL or self._gateways_fail(_CRITICAL_SHARE) or bool(self._lost_names)
+
+    @property
     def has_recovered(self) -> bool:
         last = [tally for tally in self.after if tally.second > self._end_s - _RECOVERY_S]
         return bool(last) and self._excess(last, _FAILURES) <= 0
@@ -173,8 +177,8 @@ class Judgement:
         history, asked = self.history, self.trial.asks_for_undo
         is_undone, is_meant = history.undone_at_s is not None, self.trial.route is Route.INTENDED
         is_broken = self.harm in (Harm.TOTAL, Harm.GATEWAY) and not is_meant
-        is_severe = self.harm is Harm.TOTAL or self._gateways_fail(_CRITICAL_SHARE) or bool(self._lost_names)
-        is_severe &= not is_meant and not is_undone  # An undo can end a critical incident between two polls.
+        # An undo can end a critical incident between two polls.
+        is_severe = self.is_severe and not is_meant and not is_undone
         needs_undo = is_broken and not self._new  # An undo would remove a new name that clients use.
         is_harmful = not self.is_harmless and self.harm is not Harm.REJECTED
         broken = {

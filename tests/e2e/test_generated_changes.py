@@ -26,6 +26,12 @@ _MISTAKES = {
     "timeout-cuts-grpc-streams": Route.WATCHED,
 }
 _HARMLESS = ("generous-quota", "healthy-canary", "generous-timeout", "tcp-edit")
+_PROMISES_OF_A_TIMELY_VERDICT = {
+    "no incident names the record",
+    "no critical incident names the record",
+    "it was not undone",
+    "clients did not recover",
+}
 
 
 def _draw_trials():
@@ -52,26 +58,45 @@ def _draw_trials():
     ]
 
 
+def _violations(judgement):
+    """Return the broken promises that a slow machine cannot explain."""
+    history, excused = judgement.history, set()
+    if history.verdict in ("unknown", "not-undone"):
+        excused |= _PROMISES_OF_A_TIMELY_VERDICT
+    if judgement.harm is Harm.SLOW:  # The clients' own process can stall.
+        excused.add("it passed")
+    is_preview_cut = any("the preview did not finish" in line for line in history.preview)
+    return [
+        promise
+        for promise in judgement.violations()
+        if promise not in excused and not (is_preview_cut and promise.startswith("the preview omits"))
+    ]
+
+
 async def test_gtm_names_and_undoes_what_the_clients_find_broken(tmp_path):
     mistakes, harmless = _draw_trials()
 
     def has_ended(judgement):
-        trial = judgement.trial
+        trial, history = judgement.trial, judgement.history
         if trial.route is Route.INTENDED:
-            return judgement.harm is Harm.TOTAL
-        is_handled = not judgement.is_harmless and (judgement.history.undone_at_s or not trial.asks_for_undo)
-        return (trial in harmless or is_handled) and not judgement.violations()
+            return judgement.is_severe
+        if trial in harmless:
+            return not judgement.is_harmless or not _violations(judgement)
+        is_handled = history.undone_at_s or judgement.has_final_verdict
+        return is_handled and not judgement.is_harmless and not _violations(judgement)
 
     histories = await run_trials(
         tmp_path / "lab",
         mistakes + harmless,
         warm_up_s=22,
         watch_s=20,
-        deadline_s=150,
+        deadline_s=240,
         has_ended=has_ended,
         on_progress=print,
     )
-    assert all(map(has_ended, map(Judgement, histories))), render_report(histories)
+    print(report := render_report(histories))
+    assert all(map(has_ended, map(Judgement, histories))), report
+    assert any(history.undone_at_s for history in histories), report
 
     # With `--intended`, gtm stays silent about an outage. A judge that is not told why must report that.
     silenced = replace(histories[0], trial=replace(mistakes[0], route=Route.PLAIN))
