@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from tests.bad_changes.families import HARMLESS, MISTAKES, disturbed
-from tests.bad_changes.judge import Harm, Judgement
+from tests.bad_changes.judge import Judgement
 from tests.bad_changes.mutations import all_mutations
 from tests.bad_changes.report import render_report
 from tests.bad_changes.runner import run_trials
@@ -63,7 +63,7 @@ def _violations(judgement):
     history, excused = judgement.history, set()
     if history.verdict in ("unknown", "not-undone"):
         excused |= _PROMISES_OF_A_TIMELY_VERDICT
-    if judgement.harm is Harm.SLOW:  # The clients' own process can stall.
+    if judgement.trial.scenario.family in _HARMLESS:  # A stall can delay or fail some of their calls.
         excused.add("it passed")
     is_preview_cut = any("the preview did not finish" in line for line in history.preview)
     return [
@@ -80,8 +80,8 @@ async def test_gtm_names_and_undoes_what_the_clients_find_broken(tmp_path):
         trial, history = judgement.trial, judgement.history
         if trial.route is Route.INTENDED:
             return judgement.is_severe
-        if trial in harmless:
-            return not judgement.is_harmless or not _violations(judgement)
+        if trial in harmless or trial.scenario.family == "delay-left-in-route":
+            return not _violations(judgement)
         is_handled = history.undone_at_s or judgement.has_final_verdict
         return is_handled and not judgement.is_harmless and not _violations(judgement)
 
