@@ -132,6 +132,8 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """The services with a TCP port at which every endpoint refuses the agent's connections."""
     task_alert_kinds: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
     """The kind of each of the `task_alerts`, such as `geoip-file`. Stored heartbeats may lack it."""
+    memory_limit_mib: int | msgspec.UnsetType = msgspec.UNSET
+    """The memory limit of the process's control group, if it has one."""
 
 
 class GatewayReachability(msgspec.Struct, frozen=True, kw_only=True):

@@ -41,6 +41,7 @@ _FLEET_RULES = frozenset(
         "links",
         "balancers",
         "processes",
+        "memory",
         "store",
         "identities",
         "bundles",

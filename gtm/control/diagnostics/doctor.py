@@ -16,6 +16,7 @@ import msgspec
 from gtm.control.diagnostics._links import link_problems
 from gtm.control.diagnostics.etcd_exposure import EtcdExposure
 from gtm.control.diagnostics.etcd_space import database_risks
+from gtm.control.diagnostics.memory import memory_problems
 from gtm.control.diagnostics.service_health import (
     all_down_problems,
     client_error_problems,
@@ -324,6 +325,11 @@ def processes(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             yield problem, f"run a {label} at another site, and set `spec.site` in its Witness"
 
 
+def memory(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
+    """The memory limits that managers, agents and gateways report are high enough for the fleet's size."""
+    return memory_problems(fleet.world)
+
+
 def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """etcd keeps its quorum after the loss of any one host, has space left, and restricts access."""
     if fleet.etcd_exposure:
@@ -439,6 +445,7 @@ RULES: tuple[Callable[[DoctorInput], Iterator[ProblemAndFix]], ...] = (
     targets,
     health,
     processes,
+    memory,
     store,
     identities,
     bundles,

@@ -20,6 +20,10 @@ LabelKeyOrPair = Annotated[
 ]
 LocalityPattern = Annotated[str, Field(pattern=r"^(\*|[^*/]+(/[^*/]+)?(/\*|/[^*/]+)?)$", max_length=400)]
 
+MAX_FALLBACKS = 6
+"""The default of `routing.maxFallbacks`. Each costs about 20 KiB in Envoy, and the plan replaces those that
+fail."""
+
 RegionName = str
 """The name of a region."""
 

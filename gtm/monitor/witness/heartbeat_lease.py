@@ -22,6 +22,7 @@ from gtm.model.process_alert import as_alert
 from gtm.model.release import HEARTBEAT_FEATURES
 from gtm.model.server_certificate import OverdueServerCertificate, merge_by_certificate
 from gtm.model.vote import DroppedDnsAddresses, LateChecks, NetworkPolicyConflict, WitnessHeartbeat
+from gtm.runtime.memory_limit import memory_limit_mib
 from gtm.store import keys
 from gtm.store.codec import decode_if_valid, encode
 from gtm.store.protocol import Committed, Compare, Put, Store, WriteOperation
@@ -197,6 +198,7 @@ class HeartbeatLease:
             version=__version__,
             features=HEARTBEAT_FEATURES,
             roles=self.roles or UNSET,
+            memory_limit_mib=memory_limit_mib() or UNSET,
             identity_from_s=since_s,
             identity_until_s=until_s,
             overdue_certificates=self.overdue_certificates or UNSET,

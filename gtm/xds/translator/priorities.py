@@ -14,6 +14,7 @@ from itertools import islice
 from msgspec.structs import replace
 
 from gtm.model.document import Routing
+from gtm.model.document.service_routing import MAX_FALLBACKS
 from gtm.model.ids import ClusterName
 from gtm.model.locality import Locality
 from gtm.model.plan import Fallback, Route, RoutingPlan, ServicePlan, Source, SourceKind, Target
@@ -35,9 +36,6 @@ from gtm.xds.resources.cluster.endpoints import (
 _FALLBACK = Reason.FALLBACK
 _MAX_LEVELS = 120
 """Envoy supports priorities 0 to 128."""
-MAX_FALLBACKS = 6
-"""The default of `routing.maxFallbacks`. Each costs about 20 KiB in Envoy, and the plan replaces those that
-fail."""
 _FIRST_FALLBACKS = 3
 """These are always kept, because a request is retried up to three times."""
 _NEVER_SERVES = frozenset({Reason.FORCED_DOWN, Reason.FORBIDDEN, Reason.PLAN_FAILED})

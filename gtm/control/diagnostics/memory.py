@@ -1,0 +1,67 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Compares the memory that managers, agents and gateways need with the limits that they report. Pure.
+
+A process that reports no limit is not checked.
+"""
+
+from collections.abc import Iterator
+from math import ceil
+
+from gtm.model import memory_sizing as sizing
+from gtm.model.document import GlobalService, Sidecar
+from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.world import World
+from gtm.policy.index.visibility import cluster_scope, read_egress_hosts, service_declaration
+
+
+def memory_problems(world: World) -> Iterator[tuple[str, str]]:
+    """Yield a problem and its fix for each limit that is too low."""
+    heartbeats = world.member_heartbeats()
+    limits = {name: each.memory_limit_mib for name, each in heartbeats.items() if each.memory_limit_mib}
+    if not limits:
+        return
+    received = _services_by_cluster(world)
+    managers = [name for name, each in heartbeats.items() if "manager" in (each.roles or ())]
+    # A manager must also serve its part of the clusters of one lost manager.
+    served = ceil(len(received) / max(len(managers) - 1, 1))
+    sizes = sorted(map(len, received.values()), reverse=True)[:served]
+    needed = sizing.manager_mib(len(world.global_services()), len(world.cluster_names()), sizes)
+    for name, limit in limits.items():
+        if name in managers:
+            yield from _process_problem(f"manager {name}", needed, limit, "manager.resources")
+        elif name in received and not heartbeats[name].roles:
+            needed_by_agent = sizing.agent_mib(len(received[name]))
+            yield from _process_problem(f"the agent of {name}", needed_by_agent, limit, "agent.resources")
+
+
+def _services_by_cluster(world: World) -> dict[ClusterName, dict[ServiceKey, GlobalService]]:
+    """Return the services that each cluster with an agent receives."""
+    proxied = {key: service for key, service in world.global_services().items() if service.spec.ports}
+    exported = {key: service for key, service in proxied.items() if service.spec.export_to}
+    egress = read_egress_hosts(world.documents_of(Sidecar).values())
+    received = {}
+    for name, cluster in world.clusters().items():
+        if name in world.profiles:
+            scope = cluster_scope(cluster, egress)
+            hidden = {
+                key
+                for key, service in (proxied if scope.is_restricted else exported).items()
+                if name not in world.services.get(key, ()) and scope.why_hidden(service_declaration(service))
+            }
+            received[name] = {key: proxied[key] for key in proxied.keys() - hidden} if hidden else proxied
+    return received
+
+
+def _process_problem(subject: str, needed_mib: float, limit: int, value: str) -> Iterator[tuple[str, str]]:
+    if needed_mib > sizing.MAX_PROCESS_SHARE * limit:
+        problem = (
+            f"{subject} needs {100 * sizing.MAX_PROCESS_SHARE:.0f} % or more of its memory limit of "
+            f"{limit} MiB: if it runs out of memory, gateways get no updates from it"
+        )
+        yield problem, _fix(needed_mib, f"the Helm value {value}.limits.memory, or systemd's MemoryMax")
+
+
+def _fix(needed_mib: float, setting: str) -> str:
+    """The estimate is not part of the problem, because each new service would then end an acceptance."""
+    limit = sizing.recommended_limit_mib(needed_mib)
+    return f"it needs about {needed_mib:.0f} MiB; raise the limit to {limit}Mi with {setting}"

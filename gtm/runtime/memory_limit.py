@@ -1,0 +1,31 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Reads the memory limit of this process's control group, in a container or a systemd unit."""
+
+from collections.abc import Iterator
+from contextlib import suppress
+from pathlib import Path, PurePosixPath
+
+_UNLIMITED_BYTES = 1 << 60
+"""Version 1 shows "no limit" as a number above this."""
+
+
+def memory_limit_mib(root: Path = Path("/")) -> int | None:
+    """Return the lowest limit of the group and its parents, or None if there is none or it is unreadable."""
+    limits = []
+    for file in _limit_files(root):
+        with suppress(OSError, ValueError):  # Version 2 shows "no limit" as `max`.
+            limits.append(int(file.read_bytes()))
+    return min((limit >> 20 for limit in limits if limit < _UNLIMITED_BYTES), default=None)
+
+
+def _limit_files(root: Path) -> Iterator[Path]:
+    with suppress(OSError, ValueError):
+        for line in (root / "proc/self/cgroup").read_text().splitlines():
+            _, controllers, path = line.split(":", 2)
+            group = PurePosixPath(path.lstrip("/"))
+            # A container can see its group's full path, and have only that group mounted at the root.
+            for directory in (group, *group.parents):
+                if not controllers:
+                    yield root / "sys/fs/cgroup" / directory / "memory.max"
+                elif "memory" in controllers.split(","):
+                    yield root / "sys/fs/cgroup/memory" / directory / "memory.limit_in_bytes"
