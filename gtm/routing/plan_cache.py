@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""What one `replan` keeps for the next."""
+"""The service plans and inputs that one `replan` keeps, so that the next plans only what has changed."""
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
