@@ -25,7 +25,7 @@ from gtm.api.http.responses import Forbidden, json_response, read_body
 from gtm.api.http.route import declared_route
 from gtm.api.roles import Role, namespace_error, role_error, role_for_documents
 from gtm.control.errors import NotFound
-from gtm.control.manager_protocol import Manager, resource_file_of
+from gtm.control.manager_protocol import Manager, plan_cache_of, resource_file_of
 from gtm.control.peer_protocol import peers_of
 from gtm.control.plan_time import start_of_duration
 from gtm.control.writes import transactions
@@ -47,6 +47,7 @@ from gtm.model.override import DRILL_PREFIX, TAKEOVER_PREFIX, Action, Override, 
 from gtm.model.syntax.target_address import canonical_ip_or_host_name
 from gtm.model.world import World
 from gtm.recovery.plans.readiness.sites import with_bound_services
+from gtm.routing.compute import PlanCache
 from gtm.routing.guards.overrides import check_switch
 from gtm.routing.inputs.service import drainable_addresses, service_inputs_of
 from gtm.routing.simulation.impact import Outlook, forecast, forecast_for_services
@@ -555,7 +556,9 @@ async def _dry_run_here(
     manager: Manager, removed_ids: Sequence[str], new_overrides: Sequence[Override]
 ) -> dict[str, object]:
     world = manager.world
-    failed_checks, outlook = await asyncio.to_thread(_check_and_forecast, world, removed_ids, new_overrides)
+    failed_checks, outlook = await asyncio.to_thread(
+        _check_and_forecast, world, removed_ids, new_overrides, plan_cache_of(manager)
+    )
     outlook = with_bound_services(outlook, manager.plan, (), _drained_clusters(new_overrides))
     return {"refused": [*await override_lock_errors(manager.store), *failed_checks], "forecast": outlook}
 
@@ -565,12 +568,15 @@ def _drained_clusters(overrides: Sequence[Override]) -> set[str]:
 
 
 def _check_and_forecast(
-    world: World, removed_ids: Sequence[str], new_overrides: Sequence[Override]
+    world: World,
+    removed_ids: Sequence[str],
+    new_overrides: Sequence[Override],
+    cache: PlanCache | None = None,
 ) -> tuple[list[str], Outlook]:
-    failed_checks = check_switch(world, removed_ids, new_overrides)
-    after = with_override_changes(world, removed_ids, new_overrides)
+    failed_checks = check_switch(world, removed_ids, new_overrides, cache)
+    after = with_override_changes(world, removed_ids, new_overrides, cache)
     removed = (override for key, override in world.overrides.items() if key in removed_ids)
     services = {override.service for override in (*removed, *new_overrides)}
     if services and "" not in services:
-        return failed_checks, forecast_for_services(world, after, services)
-    return failed_checks, forecast(world, after)
+        return failed_checks, forecast_for_services(world, after, services, cache)
+    return failed_checks, forecast(world, after, cache)

@@ -19,7 +19,7 @@ from gtm.model.plan import Route, RoutingPlan, ServicePlan
 from gtm.model.reason import NO_HEALTHY_CLUSTER_REASONS, Reason
 from gtm.model.world import World
 from gtm.routing.answered_addresses import answered_families
-from gtm.routing.compute import compute_plan
+from gtm.routing.compute import PlanCache, replan
 from gtm.routing.guards.wait_period import check_wait
 from gtm.routing.inputs.service import involved_clusters, reported_hosts
 from gtm.routing.simulation.failed_links import describe_failed_targets, is_cut_off
@@ -31,7 +31,10 @@ MIN_HEALTHY_PERCENT = 50
 
 
 def check_switch(
-    world: World, ended_override_ids: Sequence[str], added_overrides: Sequence[Override]
+    world: World,
+    ended_override_ids: Sequence[str],
+    added_overrides: Sequence[Override],
+    plan_cache: PlanCache | None = None,
 ) -> list[str]:
     """Return the failed safety checks for ending these override ids and adding others in one step."""
     overrides = world.overrides
@@ -39,12 +42,12 @@ def check_switch(
         overrides = overrides.delete(name) if name in overrides else overrides
     rejections: list[str] = []
     for number, override in enumerate(added_overrides):
-        rejections += check_override(world.evolve(overrides=overrides), override)
+        rejections += check_override(world.evolve(overrides=overrides), override, plan_cache)
         overrides = overrides.set(f"switch-{number}", override)
     return rejections + check_wait(world, ended_override_ids, added_overrides)
 
 
-def check_override(world: World, override: Override) -> list[str]:
+def check_override(world: World, override: Override, plan_cache: PlanCache | None = None) -> list[str]:
     """Return one message, with a forecast, for each safety check that this override fails.
 
     The cluster and service must exist. A drain, force-down or weight must not remove a service's last cluster
@@ -56,8 +59,9 @@ def check_override(world: World, override: Override) -> list[str]:
     if errors or override.action is Action.FORCE_UP:
         return errors
     world = _with_drains_complete(world)
-    before = compute_plan(settle_ledgers(world))[0]
-    after = compute_plan(with_override_changes(world, (), [override]))[0]
+    cache = replan(plan_cache, world).plan_cache
+    before = replan(cache, settle_ledgers(world, cache)).plan
+    after = replan(cache, with_override_changes(world, (), [override], cache)).plan
     resources = world.global_services()
     rejections: list[str] = []
     is_address = is_address_or_host_name(override.cluster)

@@ -22,7 +22,7 @@ from gtm.model.route_outcome import RouteOutcome
 from gtm.model.world import World
 from gtm.policy.costs.distance import RegionPairLookup, TrafficSource, round_trip_ms, traffic_sources
 from gtm.routing.answered_addresses import answered_targets
-from gtm.routing.compute import replan
+from gtm.routing.compute import PlanCache, replan
 from gtm.routing.inputs.demand import demand_of, offered_load
 from gtm.routing.simulation.failed_links import failed_link_outcomes
 from gtm.routing.simulation.plan_diff import (
@@ -159,19 +159,22 @@ def _address_changes(before: RoutingPlan, after: RoutingPlan) -> Iterator[Addres
             )
 
 
-def forecast(before: World, after: World) -> Outlook:
+def forecast(before: World, after: World, plan_cache: PlanCache | None = None) -> Outlook:
     """Plan both states and compare them."""
-    planned = replan(None, before)
+    planned = replan(plan_cache, before)
     return forecast_from_baseline(
         forecast_baseline(before, planned.plan), after, replan(planned.plan_cache, after).plan
     )
 
 
-def forecast_for_services(before: World, after: World, services: Collection[str]) -> Outlook:
+def forecast_for_services(
+    before: World, after: World, services: Collection[str], plan_cache: PlanCache | None = None
+) -> Outlook:
     """Forecast a change to these services, without the problems that other services already have."""
-    planned = replan(None, before)
+    planned = replan(plan_cache, before)
     baseline = forecast_baseline(before, planned.plan)
-    settled = settle_ledgers(before)  # `after` is settled too, which alone can change an outcome.
+    # `after` is settled too, which alone can change an outcome.
+    settled = settle_ledgers(before, planned.plan_cache)
     current = forecast_from_baseline(baseline, settled, replan(planned.plan_cache, settled).plan)
     outlook = forecast_from_baseline(baseline, after, replan(planned.plan_cache, after).plan)
     unrelated = {outcome for outcome in current.failing_routes if outcome.service not in services}

@@ -111,7 +111,10 @@ def with_drain(world: World, cluster: str) -> World:
 
 
 def with_override_changes(
-    world: World, ended_override_ids: Iterable[str], added_overrides: Iterable[Override]
+    world: World,
+    ended_override_ids: Iterable[str],
+    added_overrides: Iterable[Override],
+    plan_cache: PlanCache | None = None,
 ) -> World:
     """Return the settled state after ending these override ids and adding others, with all ramps complete."""
     overrides = world.overrides
@@ -126,7 +129,7 @@ def with_override_changes(
     if returning:
         ledgers = {key: _without_history(ledger, returning) for key, ledger in world.service_ledgers.items()}
         world = world.evolve(service_ledgers=Map(ledgers))
-    return settle_ledgers(world.evolve(overrides=overrides))
+    return settle_ledgers(world.evolve(overrides=overrides), plan_cache)
 
 
 def _without_history(ledger: ServiceLedger, clusters: Container[str]) -> ServiceLedger:
@@ -161,9 +164,9 @@ def with_demand(world: World, demand: RpsByServiceAndSource) -> World:
     return settle_ledgers(world.evolve(loads=Map(reports)))
 
 
-def settle_ledgers(world: World) -> World:
+def settle_ledgers(world: World, plan_cache: PlanCache | None = None) -> World:
     """Return the state after all proposed ledger writes have been applied."""
-    return settle_and_plan(None, world)[0]
+    return settle_and_plan(plan_cache, world)[0]
 
 
 def settle_and_plan(plan_cache: PlanCache | None, world: World) -> tuple[World, ReplanResult]:
