@@ -18,6 +18,7 @@ from gtm.model.vote import NetworkPolicyConflict
 from gtm.runtime.supervision import Task
 from gtm.xds.gateway.grpc_clients import GatewayEgressAddresses
 from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint, read_subsets, select_endpoint
+from gtm.xds.gateway.response_windows import ResponseWindows
 from gtm.xds.resource import CLUSTER, XdsSnapshot
 from gtm.xds.resources.cluster.clusters import endpoint_selector_of, speaks_http
 from gtm.xds.resources.names import is_local_cluster, service_of
@@ -49,6 +50,7 @@ from gtm_agent.kubernetes.cluster_uid import read_cluster_uid
 from gtm_agent.local_endpoints import local_endpoints
 from gtm_agent.probes.link_monitor import LinkMonitor
 from gtm_agent.probes.prometheus import AgentPrometheusClient
+from gtm_agent.probes.round_trips import RoundTripMonitor
 from gtm_agent.reporting.reporter import ClusterReporter
 from gtm_agent.reporting.updates import ReportUpdates
 from gtm_agent.settings import AgentSettings
@@ -98,6 +100,7 @@ class AgentLocalComponents:
         self._certificates = self._open_certificate_watcher()
         self.private_ranges = self._open_private_ranges()
         self._links = LinkMonitor(self.merger.set_unreachable_gateways, registry)
+        self._round_trips = RoundTripMonitor(self._set_response_windows)
         self._refused_ports, self._ejected_ports = self._open_port_monitors()
         self.gateway_server.load_callbacks.append(self._on_load)
         find_service = source.service if isinstance(source, KubernetesSource) else lambda _: None
@@ -127,6 +130,7 @@ class AgentLocalComponents:
         if self.merger.assignment is not None:  # loaded from disk
             self.observer.set_assignment(self.merger.assignment)
             self.gates.set_assignment(self.merger.assignment)
+            self._round_trips.set_assignment(self.merger.assignment)
             self._update_grpc_and_imports(self.merger.assignment)
 
     def _open_secret_owners(self) -> SecretOwners | None:
@@ -293,6 +297,8 @@ class AgentLocalComponents:
         yield Task("load balancer addresses", self.balancers.run, on_restart=self._balancers_changed)
         yield Task("gateway checks", self.self_probe.run, on_restart=updates.gateways_changed)
         yield Task("link probes", self._links.run)
+        if not all(gateway.external for gateway in self._settings.gateways):
+            yield Task("round trips", self._round_trips.run)
         yield Task("refused ports", self._refused_ports.run)
         yield Task("ejected ports", self._ejected_ports.run)
         if self._certificates:
@@ -338,6 +344,7 @@ class AgentLocalComponents:
         """Apply a complete assignment from a manager."""
         self.observer.set_assignment(assignment)
         self.merger.set_assignment(assignment)
+        self._round_trips.set_assignment(assignment)
         if self.gates.set_assignment(assignment):
             # After a crash, an older assignment could lack the gates that keep a passive cluster closed.
             self.merger.save_now()
@@ -365,6 +372,10 @@ class AgentLocalComponents:
         self._grpc_clients.set_assignment(assignment)
         if self.importer:
             self.importer.set_assignment(assignment)
+
+    def _set_response_windows(self, windows: ResponseWindows) -> None:
+        for replicas in self.gateway_server.replicas.values():
+            replicas.set_response_windows(windows)
 
     def _on_load(self, load: GatewayLoad) -> None:
         if self.merger.assignment is not None:

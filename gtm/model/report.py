@@ -2,6 +2,7 @@
 """The records in which an agent reports its cluster's gateways, endpoint health and load."""
 
 from collections.abc import Iterable
+from enum import StrEnum
 
 import msgspec
 
@@ -359,6 +360,15 @@ GatewayTrafficByListener = dict[str, SideTraffic]
 """The traffic of each gateway listener, by the listener's name."""
 
 
+class BbrState(StrEnum):
+    """Whether an Envoy uses BBR between gateways."""
+
+    OFF = "off"
+    UNUSED = "unused"
+    """Its bootstrap asks for BBR, but the Envoy has not accepted an ingress listener with it."""
+    ON = "on"
+
+
 class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """`clusters/<c>/gateways/<node>`: the configuration that one gateway has applied."""
 
@@ -392,6 +402,9 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     Only connections of TCP and TLS services are counted."""
     workers: int = 0
     """The most worker threads that a replica runs, or 0 if none has reported them."""
+    bbr: BbrState = BbrState.OFF
+    has_distant_peers: bool = False
+    """Whether the round trip to a peer is long enough for a larger response window."""
     denied_ports: tuple[PortNumber, ...] = ()
     """The egress and private TCP ports that keep closing connections from outside the private ranges."""
 

@@ -13,6 +13,7 @@ from functools import lru_cache
 from envoy.config.cluster.v3 import cluster_pb2
 from envoy.config.endpoint.v3 import endpoint_components_pb2, endpoint_pb2
 
+from gtm.xds.gateway.response_windows import ResponseWindows
 from gtm.xds.resource import (
     CLUSTER,
     ENDPOINT,
@@ -30,7 +31,7 @@ from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import CONNECT_TIMEOUT_S, HTTP_OPTIONS, PEER_LABEL
 from gtm.xds.resources.cluster.peer_pool import PeerPoolKey, pool_resources
 from gtm.xds.resources.http_filters.adaptive_concurrency import limiter_resources
-from gtm.xds.resources.listener import _stream_windows, internal
+from gtm.xds.resources.listener import _stream_windows, http_limits, internal
 from gtm.xds.resources.listener.pool_selection import choose_pool
 from gtm.xds.resources.proto import as_field
 
@@ -57,6 +58,7 @@ class _RewrittenResource:
     redirect_settings: _EndpointRedirectSettings | None = None
     required_resources: tuple[Resource, ...] = ()
     window_mib: int = 0
+    pools: tuple[PeerPoolKey, ...] = ()
 
 
 @dataclass
@@ -71,6 +73,11 @@ class InternalHopInserter:
     _all_endpoints: ResourcesByName = field(default_factory=dict)
     _listeners: ResourcesByName = field(default_factory=dict)
     _windows_mib: frozenset[int] = frozenset()
+    _response_windows: ResponseWindows = field(default_factory=dict)
+
+    def set_response_windows(self, windows: ResponseWindows) -> None:
+        """Replace the peers' windows. Call `apply` afterwards."""
+        self._response_windows, self._source_clusters = windows, None
 
     def apply(self, snapshot: XdsSnapshot) -> XdsSnapshot:
         """Return the snapshot with its endpoints redirected and the internal listeners that they need."""
@@ -122,11 +129,9 @@ class InternalHopInserter:
                 else _rewrite_cluster(resource, has_concurrency_limiter=is_limited)
             )
         self._windows_mib = frozenset(cluster.window_mib for cluster in self._clusters.values()) - {0}
-        needed = {
-            id(dependency): dependency
-            for cluster in self._clusters.values()
-            for dependency in cluster.required_resources
-        }.values()
+        needed = [each for cluster in self._clusters.values() for each in cluster.required_resources]
+        for pool in dict.fromkeys(pool for cluster in self._clusters.values() for pool in cluster.pools):
+            needed += pool_resources(pool, self._response_windows.get(pool.peer, http_limits.RESPONSE_WINDOW))
         self._listeners = {
             dependency.name: dependency for dependency in needed if dependency.type_url == LISTENER
         }
@@ -162,19 +167,26 @@ def _rewrite_cluster(resource: Resource, *, has_concurrency_limiter: bool) -> _R
         return _RewrittenResource(resource, resource, window_mib=window_mib)
     timeout_s = max(CONNECT_TIMEOUT_S, cluster.connect_timeout.ToMilliseconds() / 1000)
     pool = PeerPoolKey("", timeout_s, window_mib, cluster.name.partition("|")[0] if window_mib else "")
-    dependencies = list(limiter_resources(cluster)) if is_local else []
+    limiters = tuple(limiter_resources(cluster)) if is_local else ()
+    pools = []
     matches = cluster.transport_socket_matches
     for index in reversed(range(len(matches))):
         peer = matches[index].match.fields[PEER_LABEL].string_value
         if peer != names.LOCAL_ZONE:
-            dependencies += pool_resources(pool._replace(peer=peer))
+            pools.append(_shared_key(pool._replace(peer=peer)))
             del matches[index]
     internal.allow_redirected(cluster)
     choose_pool(cluster, pool.suffix)
     limiter = names.limiter_listener(cluster.name) if has_concurrency_limiter else ""
     redirect_settings = _EndpointRedirectSettings(limiter, uses_consistent_hash=cluster.lb_policy in _HASHING)
     rewritten = make_resource(CLUSTER, cluster.name, cluster)
-    return _RewrittenResource(resource, rewritten, redirect_settings, tuple(dependencies), window_mib)
+    return _RewrittenResource(resource, rewritten, redirect_settings, limiters, window_mib, tuple(pools))
+
+
+@lru_cache(maxsize=1 << 12)
+def _shared_key(pool: PeerPoolKey) -> PeerPoolKey:
+    """Return the first equal key, so that memory does not grow with services times peers."""
+    return pool
 
 
 def _rewrite_assignment(resource: Resource, redirect_settings: _EndpointRedirectSettings) -> Resource:

@@ -8,7 +8,8 @@ The stages run in this order, and the agent works between them:
 3. `ReplicaPipeline.adapt`, for each Envoy. The agent then sends the result in phases.
 4. `ReplicaPipeline.add_removed_hosts` and `add_runtime_layer`, for each phase.
 
-The xDS stream then adds the log of failed handshakes (gtm.xds.server._handshake_log).
+The xDS stream then adds the log of failed handshakes (gtm.xds.server._handshake_log) and the socket
+options (gtm.xds.server._socket_options).
 
 A pass returns the mappings and resources that it leaves unchanged, not copies. Later passes compare them by
 identity, so that an endpoint update does not cost more in a larger fleet.

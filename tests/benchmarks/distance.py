@@ -2,21 +2,28 @@
 """The latency of requests to another region, through gtm's gateways and through minimal Envoy pairs.
 
     python -m tests.benchmarks.distance [--rows 20kb,loss] [--pairs gtm,http1] [--seconds 20]
+                                        [--bbr] [--megabits 100]
 
 It needs root. A two-site lab runs in a network namespace of its own, with CUBIC and a round trip of 160 ms.
 Callers are in eu, and the backend is in us. Requests arrive in an open loop, at the same random times for
 each pair. A latency counts from the time at which the request was due, and a failed request's is infinite.
+
+With `--bbr`, gtm's gateways have that setting. The gain is the algorithm's and not gtm's, so a minimal pair
+with BBR runs too.
 """
 
 import argparse
 import asyncio
 import math
+import multiprocessing
 import random
+import statistics
 import sys
 import tempfile
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from concurrent.futures import ProcessPoolExecutor
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -32,13 +39,14 @@ from tests.benchmarks.distance_lab import (
     GRPC,
     GTM,
     HTTP1,
+    HTTP1_BBR,
     HTTP2,
     REMOTE,
     STANDBY,
     DistanceLab,
     Entry,
 )
-from tests.support.long_link import network_with
+from tests.support.long_link import limit_bandwidth, network_with
 from tests.support.waiting import until_answered
 
 _TIMEOUT_S = 15.0
@@ -97,6 +105,7 @@ _LOADS = {
         background=_Load(title="downloads", per_second=2, size=2_000_000, service=DOWNLOADS),
     ),
     "loss": _Load(title="50/s of 20 kB, 0.5 % loss each way", per_second=50, size=20_000, loss=0.005),
+    "loss_100kb": _Load(title="15/s of 100 kB, 0.5 % loss each way", per_second=15, size=100_000, loss=0.005),
     "blackout_2s": _blackout(2.0),
     "blackout_5s": _blackout(5.0),
 }
@@ -110,9 +119,14 @@ class _Result:
     def percentile_s(self, percent: int) -> float:
         return sorted(self.latencies_s)[math.ceil(len(self.latencies_s) * percent / 100) - 1]
 
+    @property
+    def mean_s(self) -> float:
+        return statistics.fmean(self.latencies_s)
+
     def __str__(self) -> str:
         times = ", ".join(f"p{percent} {self.percentile_s(percent) * 1000:5.0f}" for percent in (50, 90, 99))
         causes = "".join(f"; {count} x {error}" for error, count in self.errors.most_common(3))
+        times += f", mean {self.mean_s * 1000:5.0f}"
         return f"{times} ms; {self.errors.total()} of {len(self.latencies_s)} failed{causes}"
 
 
@@ -199,9 +213,9 @@ async def _run_load(lab: DistanceLab, pair: str, load: _Load) -> _Result:
                 other = replace(load.background, seconds=load.seconds)
                 background = group.create_task(_offer(await _client(stack, lab.entries[pair], other), other))
             result = await _offer(send, load)
-    print(f"  {pair:6}{result}", flush=True)
+    print(f"  {pair:10}{result}", flush=True)
     if load.background:
-        print(f"  {'':6}{background.result()} ({load.background.title})", flush=True)
+        print(f"  {'':10}{background.result()} ({load.background.title})", flush=True)
     return result
 
 
@@ -214,6 +228,9 @@ def _ratios(row: str, results: Mapping[str, _Result]) -> dict[str, float]:
         p50, p99 = (results[GTM].percentile_s(p) / results[HTTP1].percentile_s(p) for p in (50, 99))
         print(f"  gtm / http1: p50 {p50:.2f}, p99 {p99:.2f}")
         figures |= {f"distance_{row}_p50": p50, f"distance_{row}_p99": p99}
+        for pair in results.keys() & {HTTP1, HTTP1_BBR}:
+            figures[f"distance_{row}_mean_{pair}"] = mean = results[GTM].mean_s / results[pair].mean_s
+            print(f"  gtm / {pair}: mean {mean:.2f}")
     return figures
 
 
@@ -223,17 +240,20 @@ async def _measure(directory: Path, options: argparse.Namespace) -> dict[str, fl
     def report(text: str) -> None:
         print(f"{time.monotonic() - started_s:5.1f} s  {text}", file=sys.stderr)
 
-    lab = DistanceLab(directory / "lab", report)
+    wanted_pairs = [*options.pairs, *([HTTP1_BBR] if options.bbr else [])]
+    lab = DistanceLab(directory / "lab", report, bbr=options.bbr)
     lab.round_trip_s = options.round_trip
     async with lab:
         report("the lab is ready")
+        if options.megabits:
+            limit_bandwidth(options.megabits)
         for row, load in _LOADS.items():
             if row not in options.rows:
                 continue
             print(f"{row}: {load.title}")
             service = options.service if load.service == REMOTE else load.service
             chosen = replace(load, service=service, seconds=load.seconds or options.seconds)
-            pairs = [pair for pair in options.pairs if service != GRPC or lab.entries[pair].grpc]
+            pairs = [pair for pair in wanted_pairs if service != GRPC or lab.entries[pair].grpc]
             figures |= _ratios(row, {pair: await _run_load(lab, pair, chosen) for pair in pairs})
         assert not lab.processes.unexpected_exits
     return figures
@@ -256,7 +276,9 @@ def _run(arguments: Sequence[str] | None) -> dict[str, float]:
     parser.add_argument("--pairs", **_names_from([GTM, HTTP2, HTTP1]))
     parser.add_argument("--seconds", type=float, default=20.0, help="for each row and pair, after a warm-up")
     parser.add_argument("--round-trip", type=parse_duration, default="160ms")
-    parser.add_argument("--congestion-control", default="cubic")
+    parser.add_argument("--congestion-control", default="cubic", help="of all pairs, without --bbr")
+    parser.add_argument("--bbr", action="store_true", help="give gtm that setting, and add a pair with BBR")
+    parser.add_argument("--megabits", type=float, default=0, help="the link's bandwidth; default: no limit")
     parser.add_argument(
         "--service",
         choices=[REMOTE, STANDBY],
@@ -265,12 +287,24 @@ def _run(arguments: Sequence[str] | None) -> dict[str, float]:
     )
     options = parser.parse_args(arguments)
     configure_logging("error")
-    with network_with(options.congestion_control), tempfile.TemporaryDirectory() as directory:
+    algorithm = "" if options.bbr else options.congestion_control
+    with network_with(algorithm), tempfile.TemporaryDirectory() as directory:
         return asyncio.run(_measure(Path(directory), options))
 
 
 def ratios() -> dict[str, float]:
-    return _run([])
+    """Each run needs a new process, because gRPC's threads stay in the network in which they started."""
+    runs = {
+        "distance": "",
+        "bbr": "--bbr --rows loss,loss_100kb --pairs gtm,http1",
+        "narrow": "--megabits 100 --rows failover,1kb,20kb,100kb,loss --pairs gtm,http1",
+    }
+    with ProcessPoolExecutor(1, multiprocessing.get_context("spawn"), max_tasks_per_child=1) as processes:
+        return {
+            key.replace("distance", prefix): figure
+            for prefix, arguments in runs.items()
+            for key, figure in processes.submit(_run, arguments.split()).result().items()
+        }
 
 
 if __name__ == "__main__":

@@ -1,20 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
 """The speed of one transfer through two gateways on a long link, against a minimal Envoy pair.
 
-    python -m tests.benchmarks.long_link [--seconds 3] [--window-mib 8]
+    python -m tests.benchmarks.long_link [--seconds 3] [--window-mib 8] [--megabits 100] [--kinds 20mb,tcp]
 
 It needs root. The lab's long link delays the packets between the two Envoys of each pair, for a round trip
 of 160 ms. The figures therefore include HTTP/2 flow control and the kernel's windows.
 
 gtm runs with default settings, and with `streamWindowMib`. The control uses mutual TLS, HTTP/2 and Envoy's
 default windows. Uploads have no Content-Length. The receiver measures the rate after slow start.
+`20mb` times whole responses of 20 MB instead, one after another, and takes the median of all but the first.
 """
 
 import argparse
 import asyncio
+import statistics
 import tempfile
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager, suppress
 from functools import partial
 from pathlib import Path
@@ -30,17 +32,22 @@ from gtm.identity.ca.operations import IdentityRequest
 from gtm.identity.sources.renewal import renew_due
 from gtm.identity.spiffe_id import SpiffeId
 from gtm.lab.long_link import LongLink
+from gtm.xds.snapshot import build_snapshot
+from gtm_agent.probes.round_trips import RoundTripMonitor
 from tests.benchmarks import mtls
 from tests.benchmarks.distance_lab import HTTP2_OPTIONS
 from tests.integration.gateways.mesh import running_mesh
 from tests.support.envoy import DEADLINE_S, Envoy
 from tests.support.gateway_world import route, service_document
-from tests.support.long_link import network_with
+from tests.support.long_link import limit_bandwidth, network_with
 from tests.support.pki import make_pki
 from tests.support.ports import free_port
 
 ROUND_TRIP_S = 0.16
 SECONDS, WINDOW_MIB = 3.0, 8
+NARROW_MEGABITS = 100
+_WHOLE, _WHOLE_BYTES, _WHOLE_RESPONSES = "20mb", 20_000_000, 4
+_KINDS = (_WHOLE, "download", "upload", "grpc", "grpc_upload", "tcp")
 _WARM_UP_S = 3.0
 _CONGESTION_CONTROL = "reno"
 """CUBIC leaves slow start early when a busy machine delays some packets, so its rates vary between runs."""
@@ -132,6 +139,7 @@ class _Transfers:
         """Return the backends' ports by protocol."""
         app = web.Application()
         app.add_routes([web.get("/", self._send_body), web.post("/", self._receive_body)])
+        app.add_routes([web.get(f"/{_WHOLE}", self._send_whole_body)])
         runner = web.AppRunner(app, access_log=None, shutdown_timeout=0.01, handler_cancellation=True)
         await runner.setup()
         stack.push_async_callback(runner.cleanup)
@@ -150,6 +158,10 @@ class _Transfers:
 
     async def rate(self, kind: str, entry: _Entry) -> float:
         """Return the bytes per second of one transfer. A transfer that ends early ends the benchmark."""
+        if kind == _WHOLE:
+            durations_s = [await self._time_whole_body(entry) for _ in range(_WHOLE_RESPONSES)]
+            print("seconds for 20 MB:", *(f"{duration_s:.2f}" for duration_s in durations_s))
+            return _WHOLE_BYTES / statistics.median(durations_s[1:])
         self._meter = _Meter(self._seconds)
         client = asyncio.create_task(self.clients[kind](entry))
         await asyncio.wait([client, self._meter.rate], timeout=DEADLINE_S, return_when="FIRST_COMPLETED")
@@ -158,6 +170,15 @@ class _Transfers:
             await client
         assert self._meter.rate.done(), f"the {kind} transfer ended early or stalled"
         return self._meter.rate.result()
+
+    async def _time_whole_body(self, entry: _Entry) -> float:
+        started_s = time.monotonic()
+        async with _request(entry, "GET", _WHOLE) as response:
+            assert sum([len(part) async for part in response.content.iter_any()]) == _WHOLE_BYTES
+        return time.monotonic() - started_s
+
+    async def _send_whole_body(self, _request: web.Request) -> web.Response:
+        return web.Response(body=bytes(_WHOLE_BYTES))
 
     async def _count(self, parts: AsyncIterator[bytes]) -> None:
         meter = self._meter
@@ -207,8 +228,8 @@ class _Transfers:
             writer.transport.abort()
 
 
-def _request(entry: _Entry, method: str, **options: Any) -> Any:
-    url = f"http://{entry.address}:{entry.ports['HTTP']}/"
+def _request(entry: _Entry, method: str, path: str = "", **options: Any) -> Any:
+    url = f"http://{entry.address}:{entry.ports['HTTP']}/{path}"
     return aiohttp.request(
         method, url, headers={"host": "http.shop.global"}, raise_for_status=True, **options
     )
@@ -239,6 +260,10 @@ async def _gtm_pair(folder: Path, backends: Mapping[str, int], window_mib: int =
             backend = SimpleNamespace(name=protocol, address=_LOOPBACK, port=port)
             us.backends[f"shop/{protocol.lower()}"] = [backend]
         await _add_link(stack, folder, [us.ports["ingress"]])
+        # The mesh has no agent, so this does the agent's part.
+        round_trips = RoundTripMonitor(eu.replica.hops.set_response_windows)
+        round_trips.set_assignment(build_snapshot(mesh.fleet.world(), mesh.fleet.plan(), "eu"))
+        await round_trips.run_round(time.monotonic())
         mesh.publish()
         await mesh.settle()
         yield _Entry(eu.address, {"HTTP": eu.ports["egress"], "GRPC": eu.ports["egress"], "TCP": tcp_port})
@@ -285,7 +310,9 @@ async def _minimal_pair(folder: Path, backends: Mapping[str, int]) -> AsyncItera
         yield _Entry(_LOOPBACK, egress)
 
 
-async def _measure(seconds: float, window_mib: int) -> dict[str, dict[str, float]]:
+async def _measure(
+    seconds: float, window_mib: int, megabits: float = 0, kinds: Sequence[str] = _KINDS
+) -> dict[str, dict[str, float]]:
     """Return the bytes per second of each pair, by kind of transfer."""
     pairs = {_CONTROL: _minimal_pair, _DEFAULT: _gtm_pair, _WINDOW: partial(_gtm_pair, window_mib=window_mib)}
     rates, transfers = {}, _Transfers(seconds)
@@ -295,31 +322,41 @@ async def _measure(seconds: float, window_mib: int) -> dict[str, dict[str, float
             async with start_pair(
                 Path(stack.enter_context(tempfile.TemporaryDirectory())), backends
             ) as entry:
-                rates[name] = {kind: await transfers.rate(kind, entry) for kind in transfers.clients}
+                if megabits:
+                    limit_bandwidth(megabits)
+                rates[name] = {kind: await transfers.rate(kind, entry) for kind in kinds}
     return rates
 
 
-def _report(rates: Mapping[str, Mapping[str, float]]) -> dict[str, float]:
-    """Print the figures, and return gtm's rates with the larger window divided by the control's."""
+def _report(rates: Mapping[str, Mapping[str, float]], prefix: str = "long_link") -> dict[str, float]:
+    """Print the figures. Return the ratios of the rates with `streamWindowMib`, and of 20 MB without it."""
     control = rates[_CONTROL]
     for name, by_kind in rates.items():
         for kind, rate in by_kind.items():
             print(f"{name}, {kind}: {rate / 1e6:.1f} MB/s ({rate / control[kind]:.2f}x)")
-    return {f"long_link_{kind}": rate / control[kind] for kind, rate in rates[_WINDOW].items()}
+    figures = {f"{prefix}_{kind}": rate / control[kind] for kind, rate in rates[_WINDOW].items()}
+    if _WHOLE in control:
+        figures[f"{prefix}_{_WHOLE}"] = control[_WHOLE] / rates[_DEFAULT][_WHOLE]
+    return figures
 
 
 def ratios() -> dict[str, float]:
     with network_with(_CONGESTION_CONTROL):
-        return _report(asyncio.run(_measure(SECONDS, WINDOW_MIB)))
+        figures = _report(asyncio.run(_measure(SECONDS, WINDOW_MIB)))
+        return figures | _report(asyncio.run(_measure(SECONDS, WINDOW_MIB, NARROW_MEGABITS)), "narrow_link")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else "")
     parser.add_argument("--seconds", type=float, default=SECONDS)
     parser.add_argument("--window-mib", type=int, default=WINDOW_MIB)
+    parser.add_argument("--megabits", type=float, default=0, help="the link's bandwidth; default: no limit")
+    parser.add_argument("--kinds", default=",".join(_KINDS))
     given = parser.parse_args()
     with network_with(_CONGESTION_CONTROL):
-        _report(asyncio.run(_measure(given.seconds, given.window_mib)))
+        _report(
+            asyncio.run(_measure(given.seconds, given.window_mib, given.megabits, given.kinds.split(",")))
+        )
 
 
 if __name__ == "__main__":

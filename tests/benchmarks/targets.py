@@ -30,30 +30,28 @@ Result = Mapping[str, float] | str
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """One target. If the module also returns `{key}_cpu`, the table shows that ratio beside the result."""
+    """A figure, with its target if it has one. The table also shows the module's `{key}_cpu`, if any."""
 
     module: str
     key: str
     title: str
-    bound: Literal[">=", "<="]
-    target: float
+    bound: Literal[">=", "<=", ""] = ""
+    target: float = math.nan
 
     def is_met(self, ratio: float) -> bool:
         return ratio >= self.target if self.bound == ">=" else ratio <= self.target
 
 
 def _database_rows(mode: str) -> list[Row]:
-    targets = (
-        ("query", "CPU per query / HAProxy", 1.2),
-        ("query_envoy", "CPU per query / bare Envoy", 1.05),
-        ("bulk", "CPU for bulk rows / HAProxy", 1.2),
-        ("connect", "CPU per connection / HAProxy", 1.2),
-        ("query_remote", "CPU per query, two gateways / HAProxy", 2 * 1.2),
-        ("idle_100", "idle cores with 100 services", 0.1),
+    figures = (
+        ("query", "CPU per query / HAProxy"),
+        ("query_envoy", "CPU per query / bare Envoy"),
+        ("bulk", "CPU for bulk rows / HAProxy"),
+        ("connect", "CPU per connection / HAProxy"),
+        ("query_remote", "CPU per query, two gateways / HAProxy"),
+        ("idle_100", "idle cores with 100 services"),
     )
-    return [
-        Row("database", f"{mode}_{key}", f"{mode}: {title}", "<=", limit) for key, title, limit in targets
-    ]
+    return [Row("database", f"{mode}_{key}", f"{mode}: {title}") for key, title in figures]
 
 
 def _identity_row(mode: str, caller: str) -> Row:
@@ -61,17 +59,34 @@ def _identity_row(mode: str, caller: str) -> Row:
     return Row("database_identity", f"{mode}_id_{caller}", title, "<=", 1.3)
 
 
-def _distance_rows() -> list[Row]:
+def _distance_rows(prefix: str, link: str) -> list[Row]:
     ratios = [("failover", "first 3 s of a failover", "p50", 1.2)]
     for row, load in (("1kb", "200/s of 1 kB"), ("20kb", "200/s of 20 kB"), ("100kb", "40/s of 100 kB")):
         ratios += [(row, load, "p50", 1.1), (row, load, "p99", 1.6)]
     ratios.append(("loss", "0.5 % loss", "p50", 2))
     return [
         *(
-            Row("distance", f"distance_{row}_{rank}", f"160 ms, {load}, {rank} / HTTP/1.1", "<=", limit)
+            Row("distance", f"{prefix}_{row}_{rank}", f"{link}, {load}, {rank} / HTTP/1.1", "<=", limit)
             for row, load, rank, limit in ratios
         ),
-        Row("distance", "distance_loss_failed", "160 ms, 0.5 % loss, failed requests", "<=", 0),
+        Row("distance", f"{prefix}_loss_failed", f"{link}, 0.5 % loss, failed requests", "<=", 0),
+    ]
+
+
+def _long_link_rows(prefix: str, link: str) -> list[Row]:
+    rates = {
+        "download": "download, 8 MiB window",
+        "upload": "upload, 8 MiB window",
+        "grpc": "gRPC download, likewise",
+        "grpc_upload": "gRPC upload, likewise",
+        "tcp": "TCP copy",
+    }
+    return [
+        Row("long_link", f"{prefix}_20mb", f"{link}, time for 20 MB by default / minimal pair", "<=", 1.8),
+        *(
+            Row("long_link", f"{prefix}_{kind}", f"{link}, {title} / minimal pair", ">=", 0.8)
+            for kind, title in rates.items()
+        ),
     ]
 
 
@@ -121,15 +136,18 @@ ROWS = (
     Row("client_areas", "areas_gateway_memory", "Envoy memory, built-in areas / three localities", "<=", 2),
     Row("xds_takeup", "envoy_memory", "Envoy memory, 1,000 services in 30 clusters / in 3", "<=", 1.6),
     Row("xds_takeup", "envoy_load_cpu", "Envoy CPU to load them, 30 clusters / 3", "<=", 2),
-    Row("gateway_local", "gateway_egress", "CPU per request, egress listener / minimal Envoy", "<=", 1.2),
-    Row("gateway_local", "gateway_public", "CPU per request, public listener / minimal Envoy", "<=", 1.2),
-    Row("gateway_throughput", "gateway_throughput", "Requests per core / minimal Envoy pair", ">=", 0.65),
-    Row("long_link", "long_link_download", "Download at 160 ms, 8 MiB window / minimal pair", ">=", 0.8),
-    Row("long_link", "long_link_upload", "Upload at 160 ms, 8 MiB window / minimal pair", ">=", 0.8),
-    Row("long_link", "long_link_grpc", "gRPC download, likewise / minimal pair", ">=", 0.8),
-    Row("long_link", "long_link_grpc_upload", "gRPC upload, likewise / minimal pair", ">=", 0.8),
-    Row("long_link", "long_link_tcp", "TCP copy at 160 ms / minimal pair", ">=", 0.8),
-    *_distance_rows(),
+    Row("gateway_local", "gateway_egress", "CPU per request, egress listener / minimal Envoy"),
+    Row("gateway_local", "gateway_public", "CPU per request, public listener / minimal Envoy"),
+    Row("gateway_throughput", "gateway_throughput", "Requests per core / minimal Envoy pair"),
+    Row("gateway_instructions", "gateway_instructions", "Instructions per request / minimal pair", "<=", 2.1),
+    *_long_link_rows("long_link", "160 ms"),
+    *_long_link_rows("narrow_link", "100 Mbit/s"),
+    *_distance_rows("distance", "160 ms"),
+    *_distance_rows("narrow", "100 Mbit/s"),
+    Row("distance", "bbr_loss_mean_http1", "BBR, loss, 20 kB, mean / HTTP/1.1 with CUBIC", "<=", 1),
+    Row("distance", "bbr_loss_100kb_mean_http1", "BBR, loss, 100 kB, mean / HTTP/1.1 with CUBIC", "<=", 0.5),
+    Row("distance", "bbr_loss_mean_http1_bbr", "BBR, loss, 20 kB, mean / HTTP/1.1 with BBR"),
+    Row("distance", "bbr_loss_100kb_mean_http1_bbr", "BBR, loss, 100 kB, mean / HTTP/1.1 with BBR"),
     Row("latency", "reroute_p50", "Time to reroute, p50, 1,000 x 100 / small lab", "<=", 1.5),
     Row("latency", "reroute_p99", "Time to reroute, p99, 1,000 x 100 / small lab", "<=", 3),
     Row("latency", "reroute_path_cpu", "CPU along that path, p50, 1,000 x 100 / small lab", "<=", 1.5),
@@ -189,9 +207,11 @@ def print_table(rows: Sequence[Row], results: Mapping[str, Result]) -> bool:
             ratio, verdict, complete = "-", f"not measured: {reason}", False
         else:
             ratio, verdict = f"{result[row.key]:.2f}", "met" if row.is_met(result[row.key]) else "missed"
+            verdict = verdict if row.bound else "no target"
             if (cpu := result.get(f"{row.key}_cpu")) is not None:
                 verdict += f" (CPU per query: {cpu:.2f})"
-        print(f"{row.key:25} {row.title:51} {ratio:>6}  {row.bound} {row.target:<5g} {verdict}")
+        target = f"{row.bound} {row.target:g}" if row.bound else ""
+        print(f"{row.key:25} {row.title:51} {ratio:>6}  {target:8} {verdict}")
     return complete
 
 

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """A network and a lab for measurements on a long link."""
 
+import socket
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -18,16 +19,28 @@ from tests.support.network import own_network
 def network_with(congestion_control: str = "cubic") -> Iterator[None]:
     """Enter a new network whose TCP uses this algorithm, and learns nothing from earlier connections.
 
+    With "", each socket chooses its algorithm, and the default is Reno. A namespace may have only one of the
+    host's allowed algorithms as its default, so any other is set on the route, which overrides a socket's.
+
     Enter it before the process starts any thread; see `own_network`.
     """
     check_round_trip(0.1)
     with own_network():
-        route = "route replace local 127.0.0.0/8 dev lo table local src 127.0.0.1 congctl"
-        subprocess.run(["ip", *route.split(), congestion_control], check=True)
+        Path("/proc/sys/net/ipv4/tcp_congestion_control").write_text("reno")
+        route = "route replace local 127.0.0.0/8 dev lo table local src 127.0.0.1"
+        algorithm = ["congctl", congestion_control] if congestion_control else []
+        subprocess.run(["ip", *route.split(), *algorithm], check=True)
         # Servers reply to 127.0.0.1, which has a more specific route.
         subprocess.run(["ip", "route", "del", "local", "127.0.0.1", "table", "local"], check=True)
         Path("/proc/sys/net/ipv4/tcp_no_metrics_save").write_text("1")
         yield
+
+
+def limit_bandwidth(megabits_per_s: float) -> None:
+    """Give this network's long link a bottleneck with a queue of 100 ms, which both directions share."""
+    (device,) = (name for _, name in socket.if_nameindex() if name.startswith("gtmlink"))
+    command = f"tc qdisc add dev {device} root tbf rate {megabits_per_s:g}mbit burst 128k latency 100ms"
+    subprocess.run(command.split(), check=True)
 
 
 class DefaultSettingsLab(Lab):

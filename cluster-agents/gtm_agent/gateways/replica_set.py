@@ -11,10 +11,11 @@ from functools import partial, reduce
 
 import msgspec
 
-from gtm.model.report import GatewayStatus, SideTraffic
+from gtm.model.report import BbrState, GatewayStatus, SideTraffic
 from gtm.xds.gates.envoy_gates import GateOrders
 from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.gateway.drill_faults import FaultRuntimeValues
+from gtm.xds.gateway.response_windows import ResponseWindows
 from gtm.xds.nack.recovery import NackRecoveryState
 from gtm.xds.pipeline import add_runtime_layer
 from gtm.xds.protocol.client_status import ClientStatus
@@ -46,6 +47,7 @@ class GatewayReplicas:
         self._target: XdsSnapshot | None = None
         self._withheld_reason = ""
         self._gate_orders: GateOrders = {}
+        self._response_windows: ResponseWindows = {}
         self._pending_extensions: dict[str, frozenset[str]] = {}
         self._injected_faults: FaultRuntimeValues = {}
         self._published: dict[str, XdsSnapshot] = {}
@@ -98,6 +100,7 @@ class GatewayReplicas:
             logs_handshakes=all(status.logs_handshakes for status in statuses),
             backend_traffic=self._drained_traffic(),
             workers=max(status.workers for status in statuses),
+            bbr=min((status.bbr for status in statuses), key=list(BbrState).index),
             denied_ports=tuple(sorted({port for status in statuses for port in status.denied_ports})),
             denied_services=services_by_denial(
                 (denial, service)
@@ -158,6 +161,11 @@ class GatewayReplicas:
         self._gate_orders = orders
         for session in self._sessions.values():
             session.set_gate_orders(orders)
+
+    def set_response_windows(self, windows: ResponseWindows) -> None:
+        self._response_windows = windows
+        for session in self._sessions.values():
+            session.set_response_windows(windows)
 
     def set_extensions(self, node_id: str, envoy_extensions: frozenset[str]) -> None:
         """Record an Envoy's extensions before it receives any configuration."""
@@ -254,6 +262,7 @@ class GatewayReplicas:
         session.set_extensions(self._pending_extensions.pop(node_id, frozenset()))
         session.set_withheld_reason(self._withheld_reason)
         session.set_gate_orders(self._gate_orders)
+        session.set_response_windows(self._response_windows)
         self._sessions[node_id] = session
         if self._target is not None:
             session.set_target(self._target)

@@ -20,6 +20,7 @@ from gtm.xds.gates.control import MAX_WAIT_S, GateCounters
 from gtm.xds.gates.envoy_gates import EnvoyGates, GateOrders
 from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.gateway.bootstrap_markers import is_supported_bootstrap
+from gtm.xds.gateway.response_windows import ResponseWindows
 from gtm.xds.link_checks import LinkCheckInserter
 from gtm.xds.nack.recovery import (
     NackRecoveryState,
@@ -116,6 +117,7 @@ class GatewaySession:
         self._traffic_by_listener: Mapping[str, SideTraffic] = {}
         self._ejected: dict[str, int] = {}
         self._workers = 0
+        self._has_distant_peers = False
         self._denied = RepeatedDenials()
         self.status = GatewayStatus(connected=False, since_s=round(time.time(), 3))
 
@@ -173,6 +175,11 @@ class GatewaySession:
         """Set the orders for the single-active services."""
         self.gates.set_orders(orders)
         self._gates_ordered_at_s = time.monotonic()
+        self._adapt_target()
+
+    def set_response_windows(self, windows: ResponseWindows) -> None:
+        self._pipeline.hops.set_response_windows(windows)
+        self._has_distant_peers = bool(windows)
         self._adapt_target()
 
     def record_gate_counters(self, counters: GateCounters) -> None:
@@ -341,6 +348,8 @@ class GatewaySession:
             keeps_sessions=bool(self.extensions),
             logs_handshakes=self._client.logs_handshakes,
             workers=self._workers,
+            bbr=self._client.bbr,
+            has_distant_peers=self._has_distant_peers,
             denied_ports=self._denied.ports if self._client.connected else (),
             denied_services=self._denied.services if self._client.connected else {},
         )

@@ -21,7 +21,7 @@ _ADDRESSES_AFTER_SILENCE = 4
 _RESPONSES = (0, errno.ECONNREFUSED, errno.ECONNRESET, errno.EPIPE)
 """A reset also crossed the link. Gateways fail over from a closed port at once, without help."""
 _NO_ROUTE = (errno.ENETUNREACH, errno.EHOSTUNREACH)
-_RESET_ON_CLOSE = struct.pack("ii", 1, 0)
+RESET_ON_CLOSE = struct.pack("ii", 1, 0)
 """The SO_LINGER value that leaves no socket in TIME_WAIT."""
 
 
@@ -33,7 +33,7 @@ class TcpHandshaker:
         connection = socket.socket(socket.AF_INET6 if ":" in gateway.address else socket.AF_INET)
         try:
             connection.setblocking(False)
-            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, _RESET_ON_CLOSE)
+            connection.setsockopt(socket.SOL_SOCKET, socket.SO_LINGER, RESET_ON_CLOSE)
             connection.connect(gateway)
         except BlockingIOError:
             pass

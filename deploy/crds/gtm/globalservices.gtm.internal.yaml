@@ -1077,8 +1077,9 @@ spec:
                   type: string
                   pattern: ^([.*~a-z0-9]|[a-z0-9][a-z0-9-]{0,61}[a-z0-9])$
               streamWindowMib:
-                description: The HTTP/2 flow-control window between clusters, in MiB. Raise it for large transfers on long
-                  links. A stalled stream holds this much memory in each gateway. The default is below 1 MiB.
+                description: The HTTP/2 flow-control window between clusters, in MiB, for both directions. A stalled stream
+                  holds this much memory in each gateway. By default, responses get 0.75 to 4 MiB by the round trip, and requests
+                  get 0.5 MiB.
                 type: integer
                 minimum: 1
                 maximum: 16

@@ -159,6 +159,8 @@ gateway:
   # -- Envoy's worker threads. Each has its own connection pools. If null, Envoy starts one for each of the node's cores.
   # `gtm fleet init` writes 2 (docs/operations/sizing.md).
   concurrency: null
+  # -- Use BBR between gateways if the node's kernel allows it. It helps on long links that lose packets.
+  bbr: false
   # -- Seconds that a new gateway waits at most for a new agent during an upgrade (docs/operations/upgrade.md). Set 0 if
   # `image` has no bash. An image with `distroless` in its name never waits.
   agentWaitSeconds: 120

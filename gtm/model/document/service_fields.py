@@ -200,8 +200,9 @@ class ServiceFields(Part):
     """Namespaces whose callers can call the service: names, `.` (its own), `*` (all) or `~` (none).
     The default is all."""
     stream_window_mib: Annotated[int | None, NOT_BOOLEAN] = Field(default=None, ge=1, le=16)
-    """The HTTP/2 flow-control window between clusters, in MiB. Raise it for large transfers on long links.
-    A stalled stream holds this much memory in each gateway. The default is below 1 MiB."""
+    """The HTTP/2 flow-control window between clusters, in MiB, for both directions. A stalled stream holds
+    this much memory in each gateway. By default, responses get 0.75 to 4 MiB by the round trip, and requests
+    get 0.5 MiB."""
 
     @property
     def checks(self) -> dict[str, HealthCheck]:

@@ -17,7 +17,7 @@ from gtm.xds.gates.gate import UNAVAILABLE_LISTENER, Gate, exit_resources, throu
 from gtm.xds.internal_hops import GATED_METADATA
 from gtm.xds.resource import CLUSTER, ENDPOINT, Resource, make_resource
 from gtm.xds.resources import names
-from gtm.xds.resources.cluster.clusters import HTTP_OPTIONS, PEER_LABEL
+from gtm.xds.resources.cluster.clusters import HTTP_OPTIONS, PEER_LABEL, outlast_stalls
 from gtm.xds.resources.cluster.endpoints import SOCKET_MATCH, empty_assignment, socket_address
 from gtm.xds.resources.http_filters.adaptive_concurrency import limiter_resources
 from gtm.xds.resources.listener import internal
@@ -50,8 +50,8 @@ class GatedService:
 
 
 @lru_cache(maxsize=1 << 10)
-def gate_service(service: ServiceKey, originals: tuple[Resource, ...]) -> GatedService:
-    """Rewrite all Envoy clusters of a service."""
+def gate_service(service: ServiceKey, originals: tuple[Resource, ...], *, is_remote: bool) -> GatedService:
+    """Rewrite all Envoy clusters of a service. `is_remote` says whether a peer is active."""
     messages = {resource.name: Cluster.FromString(resource.body) for resource in originals}
     ungated = frozenset(cluster.alt_stat_name or name for name, cluster in messages.items())
     labels = {
@@ -60,7 +60,7 @@ def gate_service(service: ServiceKey, originals: tuple[Resource, ...]) -> GatedS
         for match in cluster.transport_socket_matches
     }
     peers = sorted(labels - {names.LOCAL_ZONE})
-    resources = list(exit_resources(service, list(messages.values())))
+    resources = list(exit_resources(service, list(messages.values()), is_remote=is_remote))
     clusters = []
     for name, original in messages.items():
         has_limiter = (
@@ -123,6 +123,8 @@ def _rewrite_cluster(cluster: Cluster) -> Resource:
     for socket in (cluster.transport_socket, *matched):
         socket.CopyFrom(through_internal_listener(socket, *metadata))
     internal.allow_redirected(cluster)
+    # This timeout covers the TLS handshake. The exit's own timeout still detects a dead local endpoint.
+    outlast_stalls(cluster)
     cluster.metadata.filter_metadata[GATED_METADATA].SetInParent()
     cluster.ClearField("upstream_connection_options")
     cluster.ClearField("upstream_bind_config")

@@ -277,10 +277,11 @@ class EnvoyGates:
     def _service_resources(self, key: ServiceKey, socket: str) -> ServiceResources:
         order, originals, previous = self._orders[key], tuple(self._originals[key]), self._services.get(key)
         has_gates = not order.follows_leader or (previous and previous.gated and key not in self._idle_gates)
+        is_remote = order.destination not in ("", names.LOCAL_ZONE)
         service = ServiceResources(
             key=key,
             originals=originals,
-            gated=gate_service(key, originals) if has_gates else None,
+            gated=gate_service(key, originals, is_remote=is_remote) if has_gates else None,
             checks=order.checks,
             keeps_local_sessions=order.keeps_local_sessions,
             control_socket=socket,
@@ -332,7 +333,7 @@ def _local_state(key: ServiceKey, service: ServiceResources, counters: GateCount
         # A healthy direct hop delays the confirmation of closing, but never gives the permission to open.
         entrances |= {direct_hop(key)} & counters.is_open.keys()
     prefix = Gate(key, names.LOCAL_ZONE).name  # It also matches the direct hop and removed limiters' gates.
-    ungated = gate_service(key, service.originals).ungated_stat_names
+    ungated = gate_service(key, service.originals, is_remote=False).ungated_stat_names
     return LocalGateState(
         is_open=any(counters.is_open[name] for name in entrances),
         connections=sum(

@@ -27,7 +27,7 @@ from gtm.model.ids import ServiceKey
 from gtm.xds.resource import CLUSTER, LISTENER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
-from gtm.xds.resources.cluster.clusters import set_default_keepalive
+from gtm.xds.resources.cluster.clusters import keep_stalled_connections, outlast_stalls, set_default_keepalive
 from gtm.xds.resources.listener import http_limits, internal
 from gtm.xds.resources.proto import pack, proto_duration
 from gtm.xds.resources.route.route_actions import header_value_option
@@ -91,8 +91,14 @@ def gate_resources(gate: Gate, control_socket: str) -> tuple[Resource, Resource]
     return tcp_listener(gate.name, pass_address), _gate_cluster(gate, control_socket)
 
 
-def exit_resources(service: ServiceKey, service_clusters: list[Cluster]) -> tuple[Resource, Resource]:
-    """Build the listener and the cluster that open a service's real connections."""
+def exit_resources(
+    service: ServiceKey, service_clusters: list[Cluster], *, is_remote: bool
+) -> tuple[Resource, Resource]:
+    """Build the listener and the cluster that open a service's real connections.
+
+    While a peer is active, the connections outlast a stall of the link, because no other cluster may take
+    them. A closing gate still cuts them at once. A new version of the cluster closes no connection.
+    """
     cluster = internal.original_destination(_exit_name(service))
     cluster.circuit_breakers.CopyFrom(default_circuit_breakers())
     cluster.connect_timeout.FromMilliseconds(
@@ -105,6 +111,9 @@ def exit_resources(service: ServiceKey, service_clusters: list[Cluster]) -> tupl
     if source.HasField("upstream_bind_config"):
         cluster.upstream_bind_config.CopyFrom(source.upstream_bind_config)
     set_default_keepalive(cluster)
+    if is_remote:
+        outlast_stalls(cluster)
+        keep_stalled_connections(cluster)
     return tcp_listener(cluster.name), make_resource(CLUSTER, cluster.name, cluster)
 
 

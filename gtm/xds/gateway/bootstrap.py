@@ -29,6 +29,7 @@ from gtm.xds.resources.names import (
     PUBLIC_SDS,
     RESPONSE_COUNTS,
     SIGNALS,
+    WANTS_BBR,
     agent_id,
     gateway_id,
 )
@@ -124,6 +125,7 @@ def render_bootstrap(
     metrics_address: str = "",
     public_sds_socket: PurePath | None = None,
     memory_limit_bytes: int = 0,
+    bbr: bool = False,
 ) -> str:
     """Return Envoy's bootstrap as JSON. Raises ValueError for a malformed address.
 
@@ -137,6 +139,7 @@ def render_bootstrap(
     - `metrics_address` exposes the metrics, and no other part of the admin interface; '' = disabled.
     - `public_sds_socket` is the socket of an SDS server that has the public listener's key pair.
     - `memory_limit_bytes` turns on the overload manager; 0 = no limit.
+    - `bbr` asks the agent for BBR between gateways.
     """
     spire_clusters: list[Json] = []
     if isinstance(identity_source, SpireAgentSocket):
@@ -152,7 +155,7 @@ def render_bootstrap(
         node_id=node_id, admin_address=admin_address, agent_envoy_cluster=_AGENT, admin_envoy_cluster=_ADMIN
     )
     document: Json = {
-        "node": _node(node_id, cluster, locality, send_load_reports=send_load_reports),
+        "node": _node(node_id, cluster, locality, send_load_reports=send_load_reports, bbr=bbr),
         "bootstrap_extensions": [_INTERNAL_LISTENERS],
         **admin_and_limits(admin_address, memory_limit_bytes),
         "dynamic_resources": DYNAMIC_RESOURCES,
@@ -185,7 +188,9 @@ def _runtime(memory_limit_bytes: int) -> Json:
     }
 
 
-def _node(node_id: str, cluster: ClusterName, locality: Locality, *, send_load_reports: bool) -> Json:
+def _node(
+    node_id: str, cluster: ClusterName, locality: Locality, *, send_load_reports: bool, bbr: bool
+) -> Json:
     """Return the node, which tells the agent the gateway's name, locality and features."""
     features = (
         INTERNAL_LISTENERS,
@@ -194,6 +199,7 @@ def _node(node_id: str, cluster: ClusterName, locality: Locality, *, send_load_r
         LOG_CONTROL,
         TCP_SESSIONS,
         INLINE_HANDSHAKE_WAIT,
+        *([WANTS_BBR] if bbr else []),
     )
     return {
         "id": node_id,

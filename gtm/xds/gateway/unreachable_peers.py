@@ -17,6 +17,7 @@ from gtm.xds.gateway.localize import LocalizedAssignment
 from gtm.xds.resource import ENDPOINT, Resource, make_resource
 from gtm.xds.resources.cluster.endpoints import GatewayAddress, endpoint_address
 from gtm.xds.resources.listener.internal import peer_label_of
+from gtm.xds.resources.names import LOCAL_ZONE
 
 PeerGateways = Mapping[ClusterName, frozenset[GatewayAddress]]
 
@@ -28,6 +29,16 @@ def first_priority_peers(load_assignment: Resource) -> PeerGateways:
         for group in ClusterLoadAssignment.FromString(load_assignment.body).endpoints
         if group.priority == 0 and group.lb_endpoints
     }
+
+
+def all_peers(load_assignment: Resource) -> PeerGateways:
+    """Return the peers of a manager's load assignment, including its fallbacks."""
+    peers = {
+        peer_label_of(group.lb_endpoints[0]): _addresses(group)
+        for group in ClusterLoadAssignment.FromString(load_assignment.body).endpoints
+        if group.lb_endpoints
+    }
+    return {peer: gateways for peer, gateways in peers.items() if peer not in ("", LOCAL_ZONE)}
 
 
 def avoid_unreachable_peers(

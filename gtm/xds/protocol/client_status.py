@@ -5,6 +5,7 @@ import re
 from collections.abc import Iterable, Iterator, KeysView, Mapping
 from dataclasses import dataclass, field
 
+from gtm.model.report import BbrState
 from gtm.xds.protocol.ordering import XdsStreamState
 from gtm.xds.protocol.snapshot_index import IndexedSnapshot
 from gtm.xds.protocol.subscription import XdsNack
@@ -63,6 +64,7 @@ class ClientStatus:
     nacks_by_type: Mapping[str, XdsNack] = field(default_factory=dict)
     logs_handshakes: bool = False
     """Whether the client's ingress listener has the log of failed handshakes."""
+    bbr: BbrState = BbrState.OFF
 
 
 def stream_client_status(
@@ -99,6 +101,7 @@ def merge_statuses(statuses_oldest_first: Iterable[ClientStatus]) -> ClientStatu
             synced_version_by_type={**merged.synced_version_by_type, **status.synced_version_by_type},
             nacks_by_type={**merged.nacks_by_type, **status.nacks_by_type},
             logs_handshakes=merged.logs_handshakes or status.logs_handshakes,
+            bbr=status.bbr,
         )
     return merged
 

@@ -18,6 +18,7 @@ from gtm.xds.protocol.subscription import XdsSubscription
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, SECRET, Resource
 from gtm.xds.resources.cluster.endpoints import real_address
 from gtm.xds.server._handshake_log import without_log
+from gtm.xds.server._socket_options import without_options
 
 _Json = Mapping[str, Any]
 """A JSON response from Envoy's admin interface."""
@@ -127,13 +128,16 @@ def parse_config_dump(dump: _Json) -> dict[tuple[str, str], DumpedResource]:
     without_eds = set()
     for section in dump.get("configs", ()):
         for warming, entry in _entries(section, "clusters"):
-            resources.setdefault((CLUSTER, entry["cluster"]["name"]), _dumped_resource(entry, warming))
+            cluster = _dumped_resource(without_options(entry), warming)
+            resources.setdefault((CLUSTER, entry["cluster"]["name"]), cluster)
             if "eds_cluster_config" not in entry["cluster"]:
                 without_eds.add((ENDPOINT, entry["cluster"]["name"]))
         for entry in section.get("dynamic_listeners", ()):
             for key in ("active_state", "warming_state"):
                 if key in entry:
-                    listener = _dumped_resource(without_log(entry[key]), key == "warming_state")
+                    listener = _dumped_resource(
+                        without_log(without_options(entry[key])), key == "warming_state"
+                    )
                     resources.setdefault((LISTENER, entry["name"]), listener)
         for entry in section.get("dynamic_route_configs", ()):
             resources[ROUTE, entry["route_config"]["name"]] = _dumped_resource(entry, warming=False)

@@ -27,6 +27,7 @@ from gtm.xds.protocol.ordering import (
 from gtm.xds.protocol.subscription import AckResult, Variant, XdsNack, XdsResponse, XdsSubscription
 from gtm.xds.protocol.ttl import HEARTBEATS_PER_TTL, has_ttl_in_flight, heartbeat, shortest_ttl_s
 from gtm.xds.server._handshake_log import HandshakeLog
+from gtm.xds.server._socket_options import SocketOptions
 from gtm.xds.server.response_cache import XdsResponseCache
 from gtm.xds.server.snapshot_cache import SnapshotCache, SnapshotWatch
 
@@ -84,6 +85,7 @@ class XdsStream:
         self._requested_at_s: dict[str, float] = {}
         self._state = XdsStreamState(variant=variant, client_kind=node.client_kind)
         self._handshake_log = HandshakeLog(variant, node.extensions)
+        self._socket_options = SocketOptions(variant, node.extensions)
         self._response_count = 0
         self._end_reason = ""
         self._reported_state: XdsStreamState | None = None
@@ -97,7 +99,7 @@ class XdsStream:
     def status(self) -> ClientStatus:
         snapshot, _ = self._snapshots.get_indexed(self._watch.view_name)
         status = stream_client_status(self._state, snapshot, connected=True)
-        return replace(status, logs_handshakes=True) if self._handshake_log.is_enabled else status
+        return replace(status, logs_handshakes=self._handshake_log.is_enabled, bbr=self._socket_options.bbr)
 
     def end(self, reason: str) -> None:
         """Make `run` raise ConnectionAbortedError with this reason."""
@@ -209,9 +211,9 @@ class XdsStream:
             self._watch.wake.set()
 
     def _handle_request(self, request_message: Any) -> None:
-        request = self._handshake_log.read(
-            read_request(request_message, self._variant, self._stream_type_url)
-        )
+        request = read_request(request_message, self._variant, self._stream_type_url)
+        request, self._state = self._socket_options.read(request, self._state)
+        request = self._handshake_log.read(request)
         before = self._state.subscriptions_by_type.get(request.type_url)
         starts_ttl = self._with_ttl and has_ttl_in_flight(self._state, request.type_url)
         self._state, ack_result = handle_stream_request(self._state, request)
@@ -276,7 +278,9 @@ class XdsStream:
             # Protobuf merges concatenated messages, and the last type URL wins.
             parts = (
                 self._response_cache.render(
-                    self._handshake_log.add_to(sent_response), self._variant, with_ttl=self._with_ttl
+                    self._socket_options.add_to(self._handshake_log.add_to(sent_response)),
+                    self._variant,
+                    with_ttl=self._with_ttl,
                 )
                 for sent_response in sent
             )

@@ -16,13 +16,9 @@ from gtm.model.ids import ClusterName, DocumentKey
 from gtm.model.locality import Locality
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import CLUSTER, Resource, make_resource
-from gtm.xds.resources.cluster.clusters import CONNECT_TIMEOUT_S
-from gtm.xds.resources.proto import proto_duration
+from gtm.xds.resources.cluster.clusters import outlast_stalls
 from gtm.xds.translator.service_parts import ServiceParts
 from gtm.xds.translator.shared_resources import Catalog
-
-_TIMEOUT_S = 12.0
-"""Outlasts a blackout of 5 s. TCP doubles its waits, so it may retransmit only after twice that time."""
 
 
 def clusters_with_long_timeout(catalog: Catalog, caller: ClusterName) -> Iterator[Resource]:
@@ -65,7 +61,7 @@ def _permitted_exporters(
 
 
 def _keeps_its_timeout(service: Service) -> bool:
-    """A single-active service's gates depend on its timeout, and a DestinationRule's is the user's choice."""
+    """The agent sets a single-active service's timeouts, and a DestinationRule's is the user's choice."""
     pools = (
         port.backend.endpoint_policy(subset).connection_pool
         for port in service.ports
@@ -78,7 +74,5 @@ def _keeps_its_timeout(service: Service) -> bool:
 @lru_cache(maxsize=1 << 13)
 def _with_long_timeout(resource: Resource) -> Resource:
     cluster = Cluster.FromString(resource.body)
-    if cluster.connect_timeout != proto_duration(CONNECT_TIMEOUT_S):
-        return resource  # An EnvoyFilter has set it.
-    cluster.connect_timeout.CopyFrom(proto_duration(_TIMEOUT_S))
+    outlast_stalls(cluster)
     return make_resource(CLUSTER, resource.name, cluster)

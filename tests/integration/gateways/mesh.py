@@ -86,6 +86,7 @@ class Site:
     unreachable_gateways: frozenset = frozenset()
     old_bootstrap: bool = False
     memory_limit_bytes: int = 0
+    bbr: bool = False
     late: tuple[tuple[str, str], ...] = ()
     fleet: Fleet | None = None
     public_keys: tuple[bytes, bytes] | None = None
@@ -163,6 +164,7 @@ class Site:
             metrics_address=self.metrics,
             send_load_reports=REPORTS_LOAD,
             memory_limit_bytes=self.memory_limit_bytes,
+            bbr=self.bbr,
         )
         if self.old_bootstrap:  # as release 0.1.0 wrote it
             document = json.loads(bootstrap)

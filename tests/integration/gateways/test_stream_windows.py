@@ -1,10 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A service with `streamWindowMib` in real gateways, beside a service that must not notice."""
+"""Larger stream windows in real gateways, beside a service that must not notice."""
 
 import asyncio
 import contextlib
+import re
+import resource
+import socket
+import subprocess
+from pathlib import Path
 
 import pytest
+import yaml
 
 from gtm.xds.resources.names import gateway_host
 from tests.integration.gateways.mesh import apply, running_mesh
@@ -115,6 +121,93 @@ async def test_a_window_applies_to_its_service_alone_and_its_changes_close_no_ot
     await set_window(mesh, None)
     assert await ingress_window(mesh, pki, "gtm-window-2") == MIB // 2
     await check_bystander()
+
+
+async def set_peer_window(mesh, window_mib):
+    """Act like the agent of eu after it has measured the round trip to us."""
+    eu = mesh.sites["eu"]
+    eu.replica.hops.set_response_windows({"us": window_mib * MIB} if window_mib else {})
+    eu.refresh()
+    await mesh.settle()
+
+    async def is_applied():
+        return not await total(eu, "^cluster_manager.warming_clusters$")
+
+    await eventually(is_applied, "the new pool is in use")
+
+
+async def test_a_new_window_for_a_peer_applies_to_new_downloads_and_resets_no_stream(mesh, stack, pki):
+    eu, bystanders = mesh.sites["eu"], [await open_bystander(mesh, stack)]
+    received, listener_updates = "^cluster.us.*peer.upstream_cx_rx_bytes_total$", "listener_modified$"
+    updates_before = await total(eu, listener_updates)
+    for window_mib in (4, 2, 0):
+        await set_peer_window(mesh, window_mib)
+        bystanders.append(await open_bystander(mesh, stack))
+        expected = await total(eu, received) + window_mib * MIB
+        await stall_http(stack, eu)
+
+        async def window_is_used(expected=expected):
+            return await total(eu, received) >= expected
+
+        await eventually(window_is_used, "the pool received a whole window")
+        await until_buffers_are_full(mesh)
+        for check_bystander in bystanders:
+            await check_bystander()
+    assert await total(eu, listener_updates) == updates_before
+    assert await ingress_window(mesh, pki) == MIB // 2
+
+
+def used_bytes(site):
+    """Return what a container's limit counts: the Envoy's peak resident memory, and its sockets' buffers."""
+    peak_kib = re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{site.envoy.pid}/status").read_text())[1]
+    sockets = subprocess.run(["ss", "-HOtmnp"], check=True, capture_output=True, text=True).stdout
+    buffers = re.findall(rf"pid={site.envoy.pid},.*skmem:\(r(\d+),.*?,f(\d+),w(\d+)", sockets)
+    assert buffers
+    return int(peak_kib) * 1024 + sum(int(size) for sizes in buffers for size in sizes)
+
+
+async def stall_small_reader(stack, site):
+    """Request 100 MiB and read nothing. The small buffer spares this machine the readers' own memory."""
+    loop, reader = asyncio.get_running_loop(), stack.enter_context(socket.socket())
+    reader.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 64 << 10)
+    reader.setblocking(False)
+    await loop.sock_connect(reader, (site.address, site.ports["egress"]))
+    await loop.sock_sendall(
+        reader, b"GET /bytes?n=%d HTTP/1.1\r\nhost: files.shop.global\r\n\r\n" % (100 * MIB)
+    )
+    assert await loop.sock_recv(reader, 12) == b"HTTP/1.1 200"
+
+
+async def test_a_thousand_stalled_readers_at_the_largest_window_fit_the_charts_memory_limit(mesh, stack):
+    limit = chart_memory_limit()
+    _, hard_limit = resource.getrlimit(resource.RLIMIT_NOFILE)
+    resource.setrlimit(resource.RLIMIT_NOFILE, (hard_limit, hard_limit))
+    for site in mesh.sites.values():
+        await site.envoy.kill()
+        site.memory_limit_bytes = limit
+        await site.start_envoy()
+        await site.envoy.wait_listening("egress", "ingress", "public")
+    await set_peer_window(mesh, 4)
+    eu, check_bystander = mesh.sites["eu"], await open_bystander(mesh, stack)
+    say = (await open_channel(stack, eu)).unary_unary("/echo.Echo/Say")
+    for readers in range(50, 1001, 50):
+        await asyncio.gather(*(stall_small_reader(stack, eu) for _ in range(50)))
+        await check_bystander()
+        assert await say(b"", timeout=DEADLINE_S) == b"rpc"
+        if readers % 200 == 0:
+            await until_buffers_are_full(mesh)
+            used = {name: used_bytes(site) for name, site in mesh.sites.items()}
+            downloads = await total(eu, "^cluster.shop/files.*egress.upstream_rq_active$")
+            print(f"\n{readers} readers, {downloads} open, MiB:", {name: used[name] >> 20 for name in used})
+            assert max(used.values()) < limit
+            assert readers > 200 or downloads == readers
+
+
+def chart_memory_limit():
+    values = yaml.safe_load(
+        (Path(__file__).parents[3] / "deploy/helm/gtm-cluster-agent/values.yaml").read_text()
+    )
+    return int(values["gateway"]["resources"]["limits"]["memory"].removesuffix("Gi")) << 30
 
 
 @pytest.mark.parametrize("cluster", ["eu", "us"], ids=["calling", "serving"])

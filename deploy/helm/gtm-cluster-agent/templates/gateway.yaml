@@ -5,6 +5,9 @@
 {{- $name := printf "%s-gateway" .Release.Name }}
 {{- $spire := eq .Values.identity.provider "spire" }}
 {{- $bootstrap := include "gtm.envoyFile" (dict "root" $ "file" (ternary "bootstrap-spire.json" "bootstrap.json" $spire)) | fromJson }}
+{{- if $gateway.bbr }}
+{{- $_ := set $bootstrap.node "extensions" (append $bootstrap.node.extensions (dict "name" "gtm.bbr" "category" "gtm")) }}
+{{- end }}
 {{- with dig "limits" "memory" "" ($gateway.resources | default dict) }}
 {{- $_ := set $bootstrap "overload_manager" (include "gtm.overloadManager" (dict "root" $ "limit" .) | fromJson) }}
 {{- $connections := (last $bootstrap.overload_manager.resource_monitors).typed_config.max_active_downstream_connections }}

@@ -220,6 +220,10 @@ MetricsOption = Annotated[
         help="Serve only /metrics at this address, in plaintext, for Prometheus. Off by default.",
     ),
 ]
+BbrFlag = Annotated[
+    bool,
+    typer.Option("--bbr", help="Use BBR between gateways if the kernel allows it. It helps on lossy links."),
+]
 ContainerMemoryLimitOption = Annotated[
     str,
     typer.Option(
@@ -256,6 +260,7 @@ def bootstrap(
     inbound: xds_sidecar.InboundAddressOption = "",
     outbound: xds_sidecar.HttpProxyAddressOption = "",
     memory_limit: ContainerMemoryLimitOption = "",
+    bbr: BbrFlag = False,
 ) -> None:
     """Print an Envoy bootstrap that loads all configuration from the cluster's agent.
 
@@ -268,7 +273,7 @@ def bootstrap(
     if sidecar:
         flags: dict[str, object] = {"--identity": identity, "--mounted-secret": mounted, "--spire": spire}
         flags |= {"--metrics": metrics, "--public-sds": public_sds, "--region": region, "--zone": zone}
-        xds_sidecar.reject_options("cannot be combined with --sidecar", flags)
+        xds_sidecar.reject_options("cannot be combined with --sidecar", flags | {"--bbr": bbr})
         xds_sidecar.emit_sidecar_bootstrap(
             cluster=cluster,
             node_id=node,
@@ -299,6 +304,7 @@ def bootstrap(
             send_load_reports=load_reports,
             metrics_address=metrics,
             public_sds_socket=public_sds,
+            bbr=bbr,
             memory_limit_bytes=_memory_limit_bytes(memory_limit),
         )
     _write_secrets(secrets, source, cluster, trust_domain, is_kubernetes_secret=mounted)

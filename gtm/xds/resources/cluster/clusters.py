@@ -41,6 +41,9 @@ _PEER_LABEL_PATH = f"envoy.transport_socket_match:{PEER_LABEL}"
 CONNECT_TIMEOUT_S = 1.0
 """Includes the TLS handshake, so two intercontinental round trips must fit. On a new connection, this timeout
 detects a frozen peer."""
+STALL_TIMEOUT_S = 12.0
+"""For a peer without an alternative. It outlasts a link stall of 5 s, after which TCP may wait as long again
+before it retransmits."""
 
 HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
 _PANIC_FAIL_OPEN = 1.0
@@ -344,6 +347,19 @@ def set_default_keepalive(cluster: cluster_pb2.Cluster) -> None:
         keepalive.keepalive_time.value = 30
         keepalive.keepalive_interval.value = 10
         keepalive.keepalive_probes.value = 6
+
+
+def outlast_stalls(cluster: cluster_pb2.Cluster) -> None:
+    """Raise the default connect timeout to `STALL_TIMEOUT_S`. Any other timeout is the user's choice."""
+    if cluster.connect_timeout == proto_duration(CONNECT_TIMEOUT_S):
+        cluster.connect_timeout.CopyFrom(proto_duration(STALL_TIMEOUT_S))
+
+
+def keep_stalled_connections(cluster: cluster_pb2.Cluster) -> None:
+    """Raise the default limit on unacknowledged data to `STALL_TIMEOUT_S`."""
+    for option in cluster.upstream_bind_config.socket_options:
+        if (option.level, option.name, option.int_value) == (_TCP, _TCP_USER_TIMEOUT, _UNACKNOWLEDGED_MS):
+            option.int_value = round(STALL_TIMEOUT_S * 1000)
 
 
 def _enable_tcp_keepalive(cluster: cluster_pb2.Cluster) -> None:

@@ -11,6 +11,7 @@ The pools must not preconnect. Envoy repeats a failed preconnect at once, for as
 from functools import lru_cache
 from typing import NamedTuple
 
+from envoy.config.core.v3.socket_option_pb2 import SocketOption
 from envoy.extensions.upstreams.http.v3 import http_protocol_options_pb2
 
 from gtm.model.ids import ClusterName
@@ -26,6 +27,9 @@ PING_INTERVAL_S = 1.0
 PING_TIMEOUT_S = 2.0
 """Allows for an intercontinental round trip with two retransmissions. Any frame from the peer extends it."""
 
+UNSENT_LIMIT = SocketOption(description="TCP_NOTSENT_LOWAT", level=6, name=25, int_value=128 << 10)
+"""Without it, the kernel queues megabytes for a reader that has stalled. Data in flight does not count."""
+
 _LARGE_BODY = 1 << 20
 _IDLE_S = 600.0
 """Idle connections send PINGs too, so those of a past burst must not stay for Envoy's default of an hour."""
@@ -34,7 +38,7 @@ _IDLE_S = 600.0
 class PeerPoolKey(NamedTuple):
     """Services share a pool unless a DestinationRule gives them a longer connect timeout.
 
-    A service with a larger stream window has pools of its own, because its uploads can delay their PINGs.
+    A service with its own stream window has pools of its own, because its uploads can delay their PINGs.
     """
 
     peer: ClusterName
@@ -66,8 +70,11 @@ def is_pool_cluster(envoy_cluster_name: str) -> bool:
 
 
 @lru_cache(maxsize=1 << 12)
-def pool_resources(pool: PeerPoolKey) -> tuple[Resource, ...]:
-    """Build the peer's internal listener, which is the same for all of its pools, and the two clusters."""
+def pool_resources(pool: PeerPoolKey, response_window: int) -> tuple[Resource, ...]:
+    """Build the peer's internal listener, which is the same for all of its pools, and the two clusters.
+
+    `response_window` changes only the HTTP/2 cluster, whose open streams Envoy lets finish.
+    """
     default_name = PeerPoolKey(pool.peer).name
     http1_name = f"{default_name}-http1"
     # An external gateway may not support WebSockets over HTTP/2 (RFC 8441).
@@ -80,15 +87,16 @@ def pool_resources(pool: PeerPoolKey) -> tuple[Resource, ...]:
     upload.match.headers.add(name="te", present_match=False)  # trailers need HTTP/2
     return (
         pool_listener(default_name, pool.peer, [upgrade, upload, internal.route_to(default_name)]),
-        _cluster(pool, pool.name, http2=True),
-        _cluster(pool, f"{pool.name}-http1", http2=False),
+        _cluster(pool, pool.name, response_window, http2=True),
+        _cluster(pool, f"{pool.name}-http1", response_window, http2=False),
     )
 
 
-def _cluster(pool: PeerPoolKey, envoy_cluster_name: str, *, http2: bool) -> Resource:
+def _cluster(pool: PeerPoolKey, envoy_cluster_name: str, response_window: int, *, http2: bool) -> Resource:
     cluster = internal.original_destination(envoy_cluster_name)
     cluster.connect_timeout.CopyFrom(proto_duration(pool.connect_timeout_s))
     cluster.circuit_breakers.CopyFrom(default_circuit_breakers())
+    cluster.upstream_bind_config.socket_options.append(UNSENT_LIMIT)
     protocols = ["h2", "http/1.1"] if http2 else []
     if http2 and pool.window_mib:
         protocols.append(_stream_windows.alpn_protocol(pool.window_mib))
@@ -99,7 +107,7 @@ def _cluster(pool: PeerPoolKey, envoy_cluster_name: str, *, http2: bool) -> Reso
     if http2:
         # ALPN decides, so an external gateway that speaks only HTTP/1.1 works too.
         settings = options.auto_config.http2_protocol_options
-        window = pool.window_mib << 20 or http_limits.RESPONSE_WINDOW
+        window = pool.window_mib << 20 or response_window
         settings.max_concurrent_streams.value = http_limits.MAX_STREAMS
         settings.override_stream_error_on_invalid_http_message.value = True
         http_limits.set_flow_control_windows(settings, window)

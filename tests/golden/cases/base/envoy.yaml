@@ -57,6 +57,12 @@ Cluster:
           max_headers_count: 1000
           max_requests_per_connection: 240
           max_response_headers_kb: 256
+    upstream_bind_config:
+      socket_options:
+      - description: TCP_NOTSENT_LOWAT
+        int_value: '131072'
+        level: '6'
+        name: '25'
   ap|peer-http1:
     circuit_breakers:
       thresholds:
@@ -104,6 +110,12 @@ Cluster:
         explicit_http_config:
           http_protocol_options:
             enable_trailers: true
+    upstream_bind_config:
+      socket_options:
+      - description: TCP_NOTSENT_LOWAT
+        int_value: '131072'
+        level: '6'
+        name: '25'
     upstream_connection_options:
       tcp_keepalive:
         keepalive_interval: 10
@@ -167,6 +179,12 @@ Cluster:
           max_headers_count: 1000
           max_requests_per_connection: 240
           max_response_headers_kb: 256
+    upstream_bind_config:
+      socket_options:
+      - description: TCP_NOTSENT_LOWAT
+        int_value: '131072'
+        level: '6'
+        name: '25'
   eu|peer-http1:
     circuit_breakers:
       thresholds:
@@ -214,6 +232,12 @@ Cluster:
         explicit_http_config:
           http_protocol_options:
             enable_trailers: true
+    upstream_bind_config:
+      socket_options:
+      - description: TCP_NOTSENT_LOWAT
+        int_value: '131072'
+        level: '6'
+        name: '25'
     upstream_connection_options:
       tcp_keepalive:
         keepalive_interval: 10
@@ -500,6 +524,12 @@ Cluster:
           max_headers_count: 1000
           max_requests_per_connection: 240
           max_response_headers_kb: 256
+    upstream_bind_config:
+      socket_options:
+      - description: TCP_NOTSENT_LOWAT
+        int_value: '131072'
+        level: '6'
+        name: '25'
   us|peer-http1:
     circuit_breakers:
       thresholds:
@@ -547,6 +577,12 @@ Cluster:
         explicit_http_config:
           http_protocol_options:
             enable_trailers: true
+    upstream_bind_config:
+      socket_options:
+      - description: TCP_NOTSENT_LOWAT
+        int_value: '131072'
+        level: '6'
+        name: '25'
     upstream_connection_options:
       tcp_keepalive:
         keepalive_interval: 10

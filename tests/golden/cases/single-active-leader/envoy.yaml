@@ -189,7 +189,7 @@ Cluster:
     common_lb_config:
       healthy_panic_threshold: {}
       update_merge_window: 0s
-    connect_timeout: 1s
+    connect_timeout: 12s
     eds_cluster_config:
       eds_config:
         ads: {}
@@ -272,7 +272,7 @@ Cluster:
     common_lb_config:
       healthy_panic_threshold: {}
       update_merge_window: 0s
-    connect_timeout: 1s
+    connect_timeout: 12s
     eds_cluster_config:
       eds_config:
         ads: {}

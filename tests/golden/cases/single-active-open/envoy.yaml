@@ -32,7 +32,7 @@ Cluster:
         value: 1.0
       locality_weighted_lb_config: {}
       update_merge_window: 0s
-    connect_timeout: 1s
+    connect_timeout: 12s
     eds_cluster_config:
       eds_config:
         ads: {}
@@ -102,7 +102,7 @@ Cluster:
         value: 1.0
       locality_weighted_lb_config: {}
       update_merge_window: 0s
-    connect_timeout: 1s
+    connect_timeout: 12s
     eds_cluster_config:
       eds_config:
         ads: {}
@@ -523,7 +523,7 @@ Cluster:
         value: 1.0
       locality_weighted_lb_config: {}
       update_merge_window: 0s
-    connect_timeout: 1s
+    connect_timeout: 12s
     eds_cluster_config:
       eds_config:
         ads: {}

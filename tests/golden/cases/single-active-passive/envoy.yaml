@@ -1,3 +1,6 @@
+Cluster:
+  gtm-exit|shop/db:
+    connect_timeout: 12s
 ClusterLoadAssignment:
   5432._.db.shop.forwarded.tcp.gtm.internal|local:
     endpoints: (removed)

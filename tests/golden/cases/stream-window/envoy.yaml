@@ -60,6 +60,12 @@ Cluster:
           max_headers_count: 1000
           max_requests_per_connection: 240
           max_response_headers_kb: 256
+    upstream_bind_config:
+      socket_options:
+      - description: TCP_NOTSENT_LOWAT
+        int_value: '131072'
+        level: '6'
+        name: '25'
   ap|shop_web|8MiB|peer-http1:
     circuit_breakers:
       thresholds:
@@ -107,6 +113,12 @@ Cluster:
         explicit_http_config:
           http_protocol_options:
             enable_trailers: true
+    upstream_bind_config:
+      socket_options:
+      - description: TCP_NOTSENT_LOWAT
+        int_value: '131072'
+        level: '6'
+        name: '25'
     upstream_connection_options:
       tcp_keepalive:
         keepalive_interval: 10
@@ -173,6 +185,12 @@ Cluster:
           max_headers_count: 1000
           max_requests_per_connection: 240
           max_response_headers_kb: 256
+    upstream_bind_config:
+      socket_options:
+      - description: TCP_NOTSENT_LOWAT
+        int_value: '131072'
+        level: '6'
+        name: '25'
   eu|shop_web|8MiB|peer-http1:
     circuit_breakers:
       thresholds:
@@ -220,6 +238,12 @@ Cluster:
         explicit_http_config:
           http_protocol_options:
             enable_trailers: true
+    upstream_bind_config:
+      socket_options:
+      - description: TCP_NOTSENT_LOWAT
+        int_value: '131072'
+        level: '6'
+        name: '25'
     upstream_connection_options:
       tcp_keepalive:
         keepalive_interval: 10
@@ -310,6 +334,12 @@ Cluster:
           max_headers_count: 1000
           max_requests_per_connection: 240
           max_response_headers_kb: 256
+    upstream_bind_config:
+      socket_options:
+      - description: TCP_NOTSENT_LOWAT
+        int_value: '131072'
+        level: '6'
+        name: '25'
   us|shop_web|8MiB|peer-http1:
     circuit_breakers:
       thresholds:
@@ -357,6 +387,12 @@ Cluster:
         explicit_http_config:
           http_protocol_options:
             enable_trailers: true
+    upstream_bind_config:
+      socket_options:
+      - description: TCP_NOTSENT_LOWAT
+        int_value: '131072'
+        level: '6'
+        name: '25'
     upstream_connection_options:
       tcp_keepalive:
         keepalive_interval: 10
