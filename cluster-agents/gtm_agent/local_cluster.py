@@ -18,9 +18,9 @@ from gtm.model.vote import NetworkPolicyConflict
 from gtm.runtime.supervision import Task
 from gtm.xds.gateway.grpc_clients import GatewayEgressAddresses
 from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint, read_subsets, select_endpoint
-from gtm.xds.gateway.response_windows import ResponseWindows
 from gtm.xds.resource import CLUSTER, XdsSnapshot
 from gtm.xds.resources.cluster.clusters import endpoint_selector_of, speaks_http
+from gtm.xds.resources.cluster.response_windows import ResponseWindows
 from gtm.xds.resources.names import is_local_cluster, service_of
 from gtm.xds.server.load_reports import GatewayLoad
 from gtm_agent.addresses.gateway import GatewayAddressTracker, egress_addresses

@@ -13,7 +13,6 @@ from functools import lru_cache
 from envoy.config.cluster.v3 import cluster_pb2
 from envoy.config.endpoint.v3 import endpoint_components_pb2, endpoint_pb2
 
-from gtm.xds.gateway.response_windows import ResponseWindows
 from gtm.xds.resource import (
     CLUSTER,
     ENDPOINT,
@@ -30,6 +29,7 @@ from gtm.xds.resource import (
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.clusters import CONNECT_TIMEOUT_S, HTTP_OPTIONS, PEER_LABEL
 from gtm.xds.resources.cluster.peer_pool import PeerPoolKey, pool_resources
+from gtm.xds.resources.cluster.response_windows import ResponseWindows
 from gtm.xds.resources.http_filters.adaptive_concurrency import limiter_resources
 from gtm.xds.resources.listener import _stream_windows, http_limits, internal
 from gtm.xds.resources.listener.pool_selection import choose_pool

@@ -15,11 +15,11 @@ from gtm.model.report import BbrState, GatewayStatus, SideTraffic
 from gtm.xds.gates.envoy_gates import GateOrders
 from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.gateway.drill_faults import FaultRuntimeValues
-from gtm.xds.gateway.response_windows import ResponseWindows
 from gtm.xds.nack.recovery import NackRecoveryState
 from gtm.xds.pipeline import add_runtime_layer
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import XdsSnapshot
+from gtm.xds.resources.cluster.response_windows import ResponseWindows
 from gtm.xds.server.load_reports import GatewayLoad
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm_agent.gateways.denials import services_by_denial

@@ -20,7 +20,6 @@ from gtm.xds.gates.control import MAX_WAIT_S, GateCounters
 from gtm.xds.gates.envoy_gates import EnvoyGates, GateOrders
 from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.gateway.bootstrap_markers import is_supported_bootstrap
-from gtm.xds.gateway.response_windows import ResponseWindows
 from gtm.xds.link_checks import LinkCheckInserter
 from gtm.xds.nack.recovery import (
     NackRecoveryState,
@@ -42,6 +41,7 @@ from gtm.xds.phased_updates.phases import (
 from gtm.xds.pipeline import ReplicaPipeline
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import ASSIGNMENT, CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot
+from gtm.xds.resources.cluster.response_windows import ResponseWindows
 from gtm.xds.resources.listener.drain import has_drain_chain_prefix
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.server.load_reports import GatewayLoad

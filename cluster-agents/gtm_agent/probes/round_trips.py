@@ -17,10 +17,10 @@ import structlog
 
 from gtm.model.ids import ClusterName
 from gtm.runtime.waiting import wait_for_event
-from gtm.xds.gateway.response_windows import PeerDistance, ResponseWindows
 from gtm.xds.gateway.unreachable_peers import PeerGateways, all_peers
 from gtm.xds.resource import ENDPOINT, Resource, XdsSnapshot
 from gtm.xds.resources.cluster.endpoints import GatewayAddress
+from gtm.xds.resources.cluster.response_windows import PeerDistance, ResponseWindows
 from gtm.xds.resources.listener.http_limits import RESPONSE_WINDOW
 from gtm_agent.probes.link_probe import RESET_ON_CLOSE
 

@@ -7,8 +7,8 @@ import socket
 import pytest
 
 from gtm.model.report import Gateway, GatewayPorts
-from gtm.xds.gateway.response_windows import PeerDistance
 from gtm.xds.resources.cluster.endpoints import GatewayAddress
+from gtm.xds.resources.cluster.response_windows import PeerDistance
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.probes.round_trips import INTERVAL_S, RETRY_S, RoundTripMonitor, measure_round_trip_s
 from tests.support.gateway_world import Fleet, route, service_document

@@ -36,7 +36,7 @@ LOCAL_WINDOW = 128 << 10
 PUBLIC_WINDOW = 256 << 10
 """For uploads from clients. It is also the send buffer of each download, so it cannot be much larger."""
 RESPONSE_WINDOW = 768 << 10
-"""For responses from another site. A distant peer gets more (gtm.xds.gateway.response_windows)."""
+"""For responses from another site. A distant peer gets a larger window."""
 _REQUEST_WINDOW = 512 << 10
 """A PING waits behind request data. The receiver acknowledges each half of this window, which extends the
 PING timeout, so a streamed upload is not mistaken for a frozen peer on a link of 2 Mbit/s or more."""
