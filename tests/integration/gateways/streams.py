@@ -10,6 +10,7 @@ import hashlib
 import json
 from collections.abc import AsyncIterator
 from pathlib import Path
+from socket import SO_SNDBUF, SOL_SOCKET
 from typing import Any, Self
 
 import grpc
@@ -43,6 +44,12 @@ class StreamBackend:
         await web.TCPSite(self._runner, address, 0).start()
         self.address, self.port = self._runner.addresses[0][:2]
         return self
+
+    def limit_send_buffers(self) -> None:
+        """Keep hundreds of stalled responses from using up the machine's memory for TCP."""
+        for site in self._runner.sites:
+            for listener in site._server.sockets:
+                listener.setsockopt(SOL_SOCKET, SO_SNDBUF, 128 << 10)
 
     async def close(self) -> None:
         """Drop everything."""

@@ -187,6 +187,7 @@ async def test_a_thousand_stalled_readers_at_the_largest_window_fit_the_charts_m
         site.memory_limit_bytes = limit
         await site.start_envoy()
         await site.envoy.wait_listening("egress", "ingress", "public")
+    mesh.sites["us"].backends["shop/files"][0].limit_send_buffers()
     await set_peer_window(mesh, 4)
     eu, check_bystander = mesh.sites["eu"], await open_bystander(mesh, stack)
     say = (await open_channel(stack, eu)).unary_unary("/echo.Echo/Say")
@@ -197,10 +198,13 @@ async def test_a_thousand_stalled_readers_at_the_largest_window_fit_the_charts_m
         if readers % 200 == 0:
             await until_buffers_are_full(mesh)
             used = {name: used_bytes(site) for name, site in mesh.sites.items()}
-            downloads = await total(eu, "^cluster.shop/files.*egress.upstream_rq_active$")
-            print(f"\n{readers} readers, {downloads} open, MiB:", {name: used[name] >> 20 for name in used})
+            resets = sum(
+                [await total(site, "reset_high_memory_stream.count$") for site in mesh.sites.values()]
+            )
+            print(f"\n{readers} readers, {resets} reset, MiB:", {name: used[name] >> 20 for name in used})
             assert max(used.values()) < limit
-            assert readers > 200 or downloads == readers
+            assert readers > 200 or resets == 0
+    assert resets > 0
 
 
 def chart_memory_limit():
