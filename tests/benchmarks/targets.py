@@ -156,6 +156,8 @@ ROWS = (
     Row("ingress_hosts", "ingress_shared", "Failover, 300 hosts on one load balancer / one host", "<=", 1.5),
     Row("ingress_hosts", "ingress_separate", "Failover, 300 load balancers / one host", "<=", 1.5),
     *_many_names_rows(),
+    Row("many_services", "services_lost", "Killed cluster to DNS, 3,000 services / 30", "<=", 1.5),
+    Row("many_services", "services_returning", "The same while another cluster returns", "<=", 1.5),
     Row("switchover", "patroni_pause", "Pause in writes, Patroni switchover / HAProxy", "<=", 1),
     Row("switchover", "switchover_pause_s", "Pause in writes beyond the promotion, in seconds", "<=", 1),
     Row("recovery", "recovery_share_s", "Planned recovery beyond its hooks, in seconds", "<=", 3),
