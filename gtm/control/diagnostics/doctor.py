@@ -32,7 +32,7 @@ from gtm.model.document import Cluster
 from gtm.model.expiry import CertificateDates
 from gtm.model.ids import RuleId, Sentence, ServiceKey, UnixTime
 from gtm.model.pending_deletions import fleet_pending_deletions
-from gtm.model.report import SUGGESTED_WORKERS
+from gtm.model.report import SUGGESTED_WORKERS, BbrState
 from gtm.model.syntax.humanize import join_names
 from gtm.model.world import World
 from gtm.recovery.plans.readiness.evidence import Observer
@@ -487,4 +487,26 @@ def find_suggestions(world: World) -> list[Risk]:
                 f"{SUGGESTED_WORKERS}, or start Envoy with --concurrency {SUGGESTED_WORKERS}"
             )
             suggestions.append(Risk(rule="workers", what=problem, remedy=fix))
-    return suggestions
+    return [*suggestions, *_suggest_bbr(world)]
+
+
+def _suggest_bbr(world: World) -> Iterator[Risk]:
+    clusters_by_state: dict[BbrState, set[str]] = {state: set() for state in BbrState}
+    for cluster, statuses in world.gateways.items():
+        for status in statuses.values():
+            if status.connected and (status.has_distant_peers or status.bbr is not BbrState.OFF):
+                clusters_by_state[status.bbr].add(cluster)
+    if clusters := ", ".join(sorted(clusters_by_state[BbrState.OFF])):
+        problem = (
+            f"gateways of {clusters} have distant peers and are not set to use BBR. "
+            "With CUBIC, the usual default, a little packet loss slows large responses several times"
+        )
+        fix = "set the Helm value gateway.bbr to true, or add --bbr to `gtm xds bootstrap` and restart Envoy"
+        yield Risk(rule="bbr", what=problem, remedy=fix)
+    if clusters := ", ".join(sorted(clusters_by_state[BbrState.UNUSED])):
+        problem = f"gateways of {clusters} are set to use BBR, but use the kernel's default algorithm"
+        fix = (
+            "load the kernel module tcp_bbr, add bbr to the sysctl net.ipv4.tcp_allowed_congestion_control, "
+            "and restart Envoy. A gateway also needs an ingress listener to use BBR"
+        )
+        yield Risk(rule="bbr", what=problem, remedy=fix)

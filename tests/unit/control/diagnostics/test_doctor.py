@@ -8,7 +8,7 @@ from gtm.control.diagnostics.doctor import DoctorInput, Risk, find_risks, find_s
 from gtm.identity.trust_bundle import bundle_from_pem, render_bundle
 from gtm.model.document import DnsZone
 from gtm.model.persistent_map import Map
-from gtm.model.report import ClusterProfile, Gateway, GatewayPorts, GatewayStatus
+from gtm.model.report import BbrState, ClusterProfile, Gateway, GatewayPorts, GatewayStatus
 from gtm.model.vote import GatewayReachability, NetworkPolicyConflict, Vantage
 from gtm.model.world import World
 from gtm.store.protocol import Member
@@ -207,4 +207,20 @@ def test_many_workers_are_a_suggestion_and_no_risk(world: World, workers: int, c
     assert all(
         "16 workers" in each.what and "gateway.concurrency to 2" in each.remedy for each in suggestions
     )
+    assert told(world) == []
+
+
+@pytest.mark.parametrize(
+    ("is_distant", "bbr", "fix"),
+    [
+        (False, BbrState.OFF, ""),
+        (True, BbrState.OFF, "gateway.bbr"),
+        (True, BbrState.UNUSED, "tcp_bbr"),
+        (True, BbrState.ON, ""),
+    ],
+)
+def test_bbr_is_suggested_for_distant_peers(world: World, is_distant: bool, bbr: BbrState, fix: str) -> None:
+    statuses = Map({"eu-gw": GatewayStatus(connected=True, has_distant_peers=is_distant, bbr=bbr)})
+    world = world.evolve(gateways=world.gateways.set("eu", statuses))
+    assert [fix in each.remedy for each in find_suggestions(world)] == ([True] if fix else [])
     assert told(world) == []
