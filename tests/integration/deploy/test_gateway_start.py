@@ -7,6 +7,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 
 import pytest
 
+from gtm.xds.resources.names import WANTS_BBR
 from tests.integration.deploy.test_charts import AGENT
 from tests.support.helm import expand, find, render
 from tests.support.kubernetes import needs
@@ -145,3 +146,9 @@ async def test_envoy_chooses_its_workers_unless_concurrency_is_set():
     assert gateway_pod(limited)["spec"]["containers"][0]["args"] == [*arguments, "--concurrency", "2"]
     with pytest.raises(RuntimeError, match="concurrency"):
         await release("1", concurrency=0)
+
+
+async def test_the_bootstrap_asks_for_bbr_only_if_it_is_set():
+    for bbr in (False, True):
+        arguments = gateway_pod(await release("1", bbr=bbr))["spec"]["containers"][0]["args"]
+        assert (f'"name":"{WANTS_BBR}"' in " ".join(arguments)) == bbr

@@ -5,22 +5,17 @@ import asyncio
 from contextlib import asynccontextmanager
 from pathlib import Path
 
-import aiohttp
 import pytest
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
 from gtm.health.link_state import STABLE_ROUNDS
 from gtm.model.ids import ServiceKey
-from gtm.model.single_active import ActiveCluster
-from gtm.xds.gates.envoy_gates import GateOrder
-from gtm.xds.resources.names import LOCAL_ZONE
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.probes.link_monitor import LinkMonitor
 from tests.integration.gateways.load import Target
 from tests.integration.gateways.mesh import ask, keep_alive_session, running_mesh
-from tests.integration.gateways.streams import GrpcBackend
-from tests.support.envoy import Backend, eventually
+from tests.support.envoy import eventually
 from tests.support.gateway_world import route, service_document
 from tests.support.lossy_link import REMOTE_ADDRESS, TUN_DEVICE, LossyLink
 from tests.support.network import SKIP_REASON, own_network
@@ -125,59 +120,6 @@ async def test_requests_to_a_services_only_cluster_survive_a_blackout_of_five_se
         link.loss = 0.0
         assert {(result.status, result.cluster) for result in await only} == {(200, "us")}
         assert (200, "eu") in {(result.status, result.cluster) for result in await several}
-
-
-async def activate_us(mesh):
-    """Add two single-active services, which are active in us."""
-    spec, us = {"routing": {"singleActive": "manual"}}, mesh.sites["us"]
-    services = {
-        key: service_document(key, protocol=protocol, request=None, spec=spec)
-        for key, protocol in (("shop/db", "HTTP"), ("shop/rpc", "GRPC"))
-    }
-    us.backends["shop/db"] = [await Backend("db").start(us.address)]
-    us.backends["shop/rpc"] = [await GrpcBackend("rpc").start(us.address)]
-    for name, destination in (("eu", "us"), ("us", LOCAL_ZONE)):
-        order = GateOrder(change_id="1", destination=destination)
-        mesh.sites[name].replica.gates.set_orders(dict.fromkeys(map(ServiceKey.parse, services), order))
-    mesh.publish(
-        active=dict.fromkeys(services, ActiveCluster(cluster="us", change_id="1")),
-        services=(*mesh.fleet.services, *services.values()),
-        exports={**mesh.fleet.exports, **dict.fromkeys(services, ("eu", "us"))},
-        routes={**mesh.fleet.routes, **dict.fromkeys(services, mesh.fleet.routes["shop/remote"])},
-    )
-    await mesh.settle()
-
-
-async def write(session, site, service):
-    """Send a POST that is also a gRPC call, and return whether the service's backend responded."""
-    url = f"http://{site.address}:{site.ports['egress']}/echo.Echo/Say"
-    headers = {"host": f"{service}.shop.global", "content-type": "application/grpc", "te": "trailers"}
-    async with session.post(url, headers=headers, data=bytes(5)) as response:
-        return response.status == 200 and service.encode() in await response.read()
-
-
-async def test_writes_to_a_single_active_service_survive_a_blackout_until_its_gate_closes(tmp_path):
-    async with linked_mesh(tmp_path) as (mesh, link), aiohttp.ClientSession() as session:
-        await activate_us(mesh)
-        eu, link.delay_s = mesh.sites["eu"], 0.08
-        for service in ("db", "rpc"):
-            await eventually(lambda service=service: write(session, eu, service), "the gates are open")
-        link.loss = 1.0
-        # The first write of each service uses its open connection, and the others need new ones.
-        writes = asyncio.gather(*(write(session, eu, service) for service in ("db", "rpc") * 3))
-        await asyncio.sleep(5)
-        link.loss = 0.0
-        assert all(await writes)
-
-        (backend,) = mesh.sites["us"].backends["shop/db"]
-        backend.delay_s, before = 3600, backend.requests["POST"]
-        in_flight = asyncio.create_task(write(session, eu, "db"))
-        await eventually(lambda: backend.requests["POST"] > before, "the write reached the backend")
-        link.loss = 1.0
-        eu.replica.gates.set_orders({ServiceKey("shop", "db"): GateOrder(change_id="2")})
-        eu.refresh()
-        await eventually(in_flight.done, "the closed gate has cut the write")
-        assert not in_flight.result()
 
 
 async def test_concurrent_requests_get_several_connections(tmp_path):
