@@ -402,6 +402,8 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     Only connections of TCP and TLS services are counted."""
     workers: int = 0
     """The most worker threads that a replica runs, or 0 if none has reported them."""
+    memory_limit_mib: int = 0
+    """The lowest memory limit in a replica's bootstrap, or 0 if none has reported one."""
     bbr: BbrState = BbrState.OFF
     has_distant_peers: bool = False
     """Whether the round trip to a peer is long enough for a larger response window."""

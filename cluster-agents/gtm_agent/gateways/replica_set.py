@@ -100,6 +100,7 @@ class GatewayReplicas:
             logs_handshakes=all(status.logs_handshakes for status in statuses),
             backend_traffic=self._drained_traffic(),
             workers=max(status.workers for status in statuses),
+            memory_limit_mib=min(filter(None, (status.memory_limit_mib for status in statuses)), default=0),
             bbr=min((status.bbr for status in statuses), key=list(BbrState).index),
             denied_ports=tuple(sorted({port for status in statuses for port in status.denied_ports})),
             denied_services=services_by_denial(

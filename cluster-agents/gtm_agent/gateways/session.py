@@ -20,6 +20,7 @@ from gtm.xds.gates.control import MAX_WAIT_S, GateCounters
 from gtm.xds.gates.envoy_gates import EnvoyGates, GateOrders
 from gtm.xds.gateway.attempt_stats import can_count_attempts
 from gtm.xds.gateway.bootstrap_markers import is_supported_bootstrap
+from gtm.xds.gateway.overload_manager import reported_memory_limit_mib
 from gtm.xds.link_checks import LinkCheckInserter
 from gtm.xds.nack.recovery import (
     NackRecoveryState,
@@ -348,6 +349,7 @@ class GatewaySession:
             keeps_sessions=bool(self.extensions),
             logs_handshakes=self._client.logs_handshakes,
             workers=self._workers,
+            memory_limit_mib=reported_memory_limit_mib(self.extensions),
             bbr=self._client.bbr,
             has_distant_peers=self._has_distant_peers,
             denied_ports=self._denied.ports if self._client.connected else (),

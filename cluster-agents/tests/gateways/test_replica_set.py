@@ -12,6 +12,7 @@ from gtm.xds.gateway.localize import (
     add_local_endpoints,
     build_gateway_snapshot,
 )
+from gtm.xds.gateway.overload_manager import memory_limit_marker
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.protocol.subscription import XdsNack
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot, make_snapshot
@@ -168,3 +169,12 @@ async def test_the_status_has_the_most_workers_of_a_connected_replica() -> None:
     assert replicas.status.workers == 16
     replicas.record_status("eu-gw.old", GONE)
     assert replicas.status.workers == 2
+
+
+async def test_the_status_has_the_lowest_memory_limit_that_a_replica_reports() -> None:
+    replicas = GatewayReplicas("eu-gw", SnapshotCache(), lambda: None)
+    markers = ("gtm.memory_limit_mib.lots", memory_limit_marker(2 << 30), memory_limit_marker(512 << 20))
+    for number, (marker, lowest) in enumerate(zip(markers, (0, 2048, 512), strict=True)):
+        replicas.set_extensions(f"eu-gw.{number}", frozenset({marker}))
+        replicas.record_status(f"eu-gw.{number}", ClientStatus(connected=True))
+        assert replicas.status.memory_limit_mib == lowest

@@ -65,7 +65,7 @@ agent:
   storageClassName: null
   resources:
     requests: {cpu: 100m, memory: 192Mi}
-    limits: {memory: 512Mi}
+    limits: {memory: 1Gi}
   nodeSelector: {}
   tolerations: []
   affinity: {}

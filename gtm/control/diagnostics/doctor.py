@@ -327,7 +327,7 @@ def processes(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 def memory(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """The memory limits that managers, agents and gateways report are high enough for the fleet's size."""
-    return memory_problems(fleet.world)
+    return memory_problems(fleet.world, fleet.replan_result.plan)
 
 
 def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:

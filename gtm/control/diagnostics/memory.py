@@ -9,16 +9,23 @@ from math import ceil
 
 from gtm.model import memory_sizing as sizing
 from gtm.model.document import GlobalService, Sidecar
+from gtm.model.document.service_routing import MAX_FALLBACKS
 from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.policy.index.visibility import cluster_scope, read_egress_hosts, service_declaration
 
 
-def memory_problems(world: World) -> Iterator[tuple[str, str]]:
+def memory_problems(world: World, plan: RoutingPlan) -> Iterator[tuple[str, str]]:
     """Yield a problem and its fix for each limit that is too low."""
     heartbeats = world.member_heartbeats()
     limits = {name: each.memory_limit_mib for name, each in heartbeats.items() if each.memory_limit_mib}
-    if not limits:
+    gateway_limits = {
+        cluster: min(reported)
+        for cluster, statuses in sorted(world.gateways.items())
+        if (reported := [each.memory_limit_mib for each in statuses.values() if each.memory_limit_mib])
+    }
+    if not (limits or gateway_limits):
         return
     received = _services_by_cluster(world)
     managers = [name for name, each in heartbeats.items() if "manager" in (each.roles or ())]
@@ -32,6 +39,9 @@ def memory_problems(world: World) -> Iterator[tuple[str, str]]:
         elif name in received and not heartbeats[name].roles:
             needed_by_agent = sizing.agent_mib(len(received[name]))
             yield from _process_problem(f"the agent of {name}", needed_by_agent, limit, "agent.resources")
+    for cluster, limit in gateway_limits.items():
+        if cluster in received:
+            yield from _gateway_problem(cluster, received[cluster], plan, limit)
 
 
 def _services_by_cluster(world: World) -> dict[ClusterName, dict[ServiceKey, GlobalService]]:
@@ -59,6 +69,25 @@ def _process_problem(subject: str, needed_mib: float, limit: int, value: str) ->
             f"{limit} MiB: if it runs out of memory, gateways get no updates from it"
         )
         yield problem, _fix(needed_mib, f"the Helm value {value}.limits.memory, or systemd's MemoryMax")
+
+
+def _gateway_problem(
+    cluster: ClusterName, services: dict[ServiceKey, GlobalService], plan: RoutingPlan, limit: int
+) -> Iterator[tuple[str, str]]:
+    destinations = 0
+    for key, service in services.items():
+        planned = plan.services.get(str(key))
+        for route in planned.routes if planned else ():
+            if str(route.source) == f"cluster:{cluster}":
+                most = service.spec.routing.max_fallbacks or MAX_FALLBACKS
+                destinations += len(route.targets) + min(len(route.fallbacks), most)
+    needed_mib = sizing.gateway_mib(len(services), destinations)
+    if needed_mib > sizing.MAX_GATEWAY_SHARE * limit:
+        problem = (
+            f"an idle gateway of {cluster} needs half or more of its memory limit of {limit} MiB: "
+            "under load, it would reset streams and reject requests"
+        )
+        yield problem, _fix(needed_mib, "the Helm value gateway.resources.limits.memory, or --memory-limit")
 
 
 def _fix(needed_mib: float, setting: str) -> str:

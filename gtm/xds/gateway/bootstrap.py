@@ -17,7 +17,7 @@ from gtm.model.syntax.ip_prefix import is_address
 from gtm.xds.gateway.connection_limits import PUBLIC_LIMIT, render_public_limit
 from gtm.xds.gateway.drill_faults import FAULTS
 from gtm.xds.gateway.log_control import LOG_CONTROL, render_log_control
-from gtm.xds.gateway.overload_manager import render_overload_manager
+from gtm.xds.gateway.overload_manager import memory_limit_marker, render_overload_manager
 from gtm.xds.protocol.messages import TTL_FEATURE
 from gtm.xds.resources.listener.http_limits import CONNECTION_BUFFER_BYTES
 from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS
@@ -155,7 +155,9 @@ def render_bootstrap(
         node_id=node_id, admin_address=admin_address, agent_envoy_cluster=_AGENT, admin_envoy_cluster=_ADMIN
     )
     document: Json = {
-        "node": _node(node_id, cluster, locality, send_load_reports=send_load_reports, bbr=bbr),
+        "node": _node(
+            node_id, cluster, locality, memory_limit_bytes, send_load_reports=send_load_reports, bbr=bbr
+        ),
         "bootstrap_extensions": [_INTERNAL_LISTENERS],
         **admin_and_limits(admin_address, memory_limit_bytes),
         "dynamic_resources": DYNAMIC_RESOURCES,
@@ -189,7 +191,13 @@ def _runtime(memory_limit_bytes: int) -> Json:
 
 
 def _node(
-    node_id: str, cluster: ClusterName, locality: Locality, *, send_load_reports: bool, bbr: bool
+    node_id: str,
+    cluster: ClusterName,
+    locality: Locality,
+    memory_limit_bytes: int,
+    *,
+    send_load_reports: bool,
+    bbr: bool,
 ) -> Json:
     """Return the node, which tells the agent the gateway's name, locality and features."""
     features = (
@@ -200,6 +208,7 @@ def _node(
         TCP_SESSIONS,
         INLINE_HANDSHAKE_WAIT,
         *([WANTS_BBR] if bbr else []),
+        *([memory_limit_marker(memory_limit_bytes)] if memory_limit_bytes else []),
     )
     return {
         "id": node_id,

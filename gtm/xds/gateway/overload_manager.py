@@ -5,10 +5,14 @@ It measures Envoy's heap. Envoy's cgroup monitor would also count the page cache
 reads the root cgroup instead of the process's own.
 """
 
+import re
+from collections.abc import Iterable
+
 MIN_MEMORY_LIMIT_BYTES = 64 << 20
 BYTES_PER_CONNECTION = 32 << 10
 """The connection limit is the memory limit divided by this. The Helm chart repeats the division."""
 
+_LIMIT_MARKER = "gtm.memory_limit_mib."
 _MONITORS = "type.googleapis.com/envoy.extensions.resource_monitors"
 _HEAP = "envoy.resource_monitors.fixed_heap"
 
@@ -22,6 +26,17 @@ _REDUCE_TIMEOUTS = (0.8, 0.85)
 _MIN_TIMEOUT = "5s"
 _REJECT_NEW_WORK = 0.9
 """The rest of the limit is for the memory outside the heap."""
+
+
+def memory_limit_marker(memory_limit_bytes: int) -> str:
+    """Return the node extension that reports the limit to the agent. The Helm chart repeats it."""
+    return f"{_LIMIT_MARKER}{memory_limit_bytes >> 20}"
+
+
+def reported_memory_limit_mib(envoy_extensions: Iterable[str]) -> int:
+    """Return the limit that an Envoy reports, or 0."""
+    values = (name.removeprefix(_LIMIT_MARKER) for name in envoy_extensions if name.startswith(_LIMIT_MARKER))
+    return min((int(value) for value in values if re.fullmatch("[0-9]{1,9}", value)), default=0)
 
 
 def render_overload_manager(memory_limit_bytes: int) -> dict[str, object]:

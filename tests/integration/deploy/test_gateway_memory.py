@@ -5,7 +5,7 @@ import pytest
 import yaml
 
 from gtm.xds.gateway.connection_limits import render_public_limit
-from gtm.xds.gateway.overload_manager import render_overload_manager
+from gtm.xds.gateway.overload_manager import render_overload_manager, reported_memory_limit_mib
 from tests.integration.deploy.test_charts import AGENT
 from tests.support.helm import find, render
 from tests.support.kubernetes import needs
@@ -23,5 +23,7 @@ async def test_the_overload_manager_follows_the_memory_limit(limit, limit_bytes)
     (envoy,) = find(objects, "Deployment", "gtm-gateway")["spec"]["template"]["spec"]["containers"]
     expected = render_overload_manager(limit_bytes) if limit else None
     assert yaml.safe_load(envoy["args"][1]).get("overload_manager") == expected
+    extensions = [each["name"] for each in yaml.safe_load(envoy["args"][1])["node"]["extensions"]]
+    assert reported_memory_limit_mib(extensions) == (limit_bytes >> 20 if limit else 0)
     layers = yaml.safe_load(envoy["args"][1])["layered_runtime"]["layers"]
     assert (render_public_limit(limit_bytes or 0) in layers) == bool(limit)

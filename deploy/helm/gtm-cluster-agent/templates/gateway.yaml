@@ -10,6 +10,8 @@
 {{- end }}
 {{- with dig "limits" "memory" "" ($gateway.resources | default dict) }}
 {{- $_ := set $bootstrap "overload_manager" (include "gtm.overloadManager" (dict "root" $ "limit" .) | fromJson) }}
+{{- $mib := div (first $bootstrap.overload_manager.resource_monitors).typed_config.max_heap_size_bytes 1048576 }}
+{{- $_ := set $bootstrap.node "extensions" (append $bootstrap.node.extensions (dict "name" (printf "gtm.memory_limit_mib.%d" $mib) "category" "gtm")) }}
 {{- $connections := (last $bootstrap.overload_manager.resource_monitors).typed_config.max_active_downstream_connections }}
 {{- $public := dict "envoy.resource_limits.listener.public.connection_limit" (div $connections 2) }}
 {{- $runtime := $bootstrap.layered_runtime }}

@@ -4,6 +4,7 @@
 from pathlib import Path
 
 import pytest
+import yaml
 from msgspec import UNSET
 from msgspec.structs import replace
 
@@ -11,6 +12,8 @@ from gtm.control.diagnostics.doctor import DoctorInput, find_risks, memory
 from gtm.model import memory_sizing as sizing
 from gtm.model.document import Cluster
 from gtm.model.persistent_map import Map
+from gtm.model.report import GatewayStatus
+from gtm.model.syntax.quantity import parse_bytes
 from gtm.runtime.memory_limit import memory_limit_mib
 from tests.benchmarks.routing_worlds import Size, large_world
 
@@ -34,13 +37,25 @@ def test_the_formulas_match_the_lab(services, measured_mib):
     assert estimates(services) == pytest.approx(measured_mib, rel=0.05)
 
 
-def with_limits(manager=UNSET, agent=UNSET):
+def test_the_default_limits_of_the_charts_hold_3000_services():
+    def limit_mib(chart, role):
+        values = yaml.safe_load((CHARTS / chart / "values.yaml").read_text())
+        return parse_bytes(values[role]["resources"]["limits"]["memory"]) >> 20
+
+    manager, agent, gateway = estimates(3000)
+    assert manager <= sizing.MAX_PROCESS_SHARE * limit_mib("gtm-manager", "manager")
+    assert agent <= sizing.MAX_PROCESS_SHARE * limit_mib("gtm-cluster-agent", "agent")
+    assert gateway <= sizing.MAX_GATEWAY_SHARE * limit_mib("gtm-cluster-agent", "gateway")
+
+
+def with_limits(manager=UNSET, agent=UNSET, gateways=(0,)):
     beat = WORLD.heartbeats["c000"]
     beats = {
         "m1": replace(beat, roles=("manager",), memory_limit_mib=manager),
         "c000": replace(beat, memory_limit_mib=agent),
     }
-    return WORLD.evolve(heartbeats=WORLD.heartbeats.update(beats))
+    statuses = {f"g{limit}": GatewayStatus(connected=True, memory_limit_mib=limit) for limit in gateways}
+    return WORLD.evolve(heartbeats=WORLD.heartbeats.update(beats), gateways=Map({"c000": Map(statuses)}))
 
 
 def problems(world):
@@ -49,25 +64,26 @@ def problems(world):
 
 def test_sufficient_limits_and_unreported_ones_are_no_risk():
     assert problems(with_limits()) == []
-    assert problems(with_limits(manager=245, agent=200)) == []
+    assert problems(with_limits(manager=245, agent=200, gateways=(0, 266))) == []
 
 
 def test_each_low_limit_is_a_risk_with_an_estimate_and_a_new_limit():
-    world = with_limits(manager=243, agent=199)
+    world = with_limits(manager=243, agent=199, gateways=(265, 2048))
     risks = find_risks(DoctorInput(world=world, now_s=0, heartbeat_s=5))
     found = [(risk.what.partition(" needs")[0], risk.remedy) for risk in risks if risk.rule == "memory"]
     assert [(subject, fix.partition(" with")[0]) for subject, fix in found] == [
         ("the agent of c000", "it needs about 150 MiB; raise the limit to 512Mi"),
         ("manager m1", "it needs about 183 MiB; raise the limit to 512Mi"),
+        ("an idle gateway of c000", "it needs about 133 MiB; raise the limit to 512Mi"),
     ]
 
 
 def test_services_that_a_cluster_does_not_receive_cost_it_nothing():
-    world = with_limits(agent=199)
+    world = with_limits(agent=199, gateways=(265,))
     stored = world.clusters()["c000"].model_dump(mode="json")
     cluster = Cluster.model_validate(stored | {"spec": stored["spec"] | {"imports": {"namespaces": ["x"]}}})
     world = world.evolve(documents=world.documents.set(cluster.key, cluster))
-    assert len(problems(world)) == 1  # A cluster receives the services that it runs.
+    assert len(problems(world)) == 2  # A cluster receives the services that it runs.
     elsewhere = Map({key: reports.delete("c000") for key, reports in world.services.items()})
     assert problems(world.evolve(services=elsewhere)) == []
 

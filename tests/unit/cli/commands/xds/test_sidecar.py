@@ -8,6 +8,7 @@ import pytest
 from typer.testing import CliRunner
 
 from gtm.cli.app import app
+from gtm.xds.gateway.overload_manager import reported_memory_limit_mib
 
 VALID = "--sidecar --agent agent:18003 --trust-domain eu.test --bundle /b.pem --workload-token /token"
 
@@ -43,6 +44,8 @@ def test_the_memory_limit_sizes_the_overload_manager(tmp_path, options, size, li
     heap, connections = json.loads(result.stdout)["overload_manager"]["resource_monitors"]
     assert heap["typed_config"]["max_heap_size_bytes"] == limit_bytes
     assert connections["typed_config"]["max_active_downstream_connections"] == limit_bytes // 32768
+    extensions = [each["name"] for each in json.loads(result.stdout)["node"]["extensions"]]
+    assert options or reported_memory_limit_mib(extensions) == limit_bytes >> 20
 
 
 @pytest.mark.parametrize(
