@@ -73,6 +73,6 @@ def _name_settings(resource: JsonObject | None) -> object:
         return None
     spec = resource["spec"]
     if resource["kind"] == "GlobalService":
-        settings = (spec.get("hosts"), spec.get("mode") == "observe")
+        settings = (spec.get("hosts"), spec.get("mode") == "observe", bool(spec.get("targets")))
         return settings if any(settings) else None
     return spec if resource["kind"] in ("DnsZone", "DnsPublication") else None

@@ -139,7 +139,7 @@ def test_an_edit_that_keeps_its_hosts_counts_no_names():
         reads.append(resource)
         return {}
 
-    more_hosts = listing("shop/h0", "h0.example.com", "h2.example.com")
+    more_hosts = listing("shop/h0", "h0.example.com", "h2.example.com", targets=TARGETS)
     assert (held_removal(fleet.world, {more_hosts.key: more_hosts}, read), reads) == (None, [])
     assert held_removal(fleet.world, {more_hosts.key: None}, read) is None
     assert reads

@@ -13,7 +13,12 @@ from dataclasses import dataclass, field
 from gtm.model.document import DnsPublication, DnsZone, Document, GlobalService
 from gtm.model.hosts.host_services import has_own_service, host_service_name
 from gtm.model.hosts.ownership import claims_of, next_owner, valid_claims
-from gtm.model.hosts.status import RecordTypesByName, inline_record_types
+from gtm.model.hosts.status import (
+    RecordTypesByName,
+    conflicting_record,
+    has_no_destination,
+    inline_record_types,
+)
 from gtm.model.hosts.zones import ZoneIndex, ZoneRules
 from gtm.model.ids import DnsName, DocumentKey, ServiceKey
 from gtm.model.world import World
@@ -69,7 +74,7 @@ def held_removal(
         return None
     documents = world.documents.mutate()
     for key, document in changes.items():
-        if document is not None:
+        if document is not None and not _loses_its_targets(world, document):
             documents[key] = document
         elif key in documents:
             del documents[key]
@@ -86,6 +91,17 @@ def held_removal(
     return None
 
 
+def _loses_its_targets(world: World, new: Document) -> bool:
+    """Such an edit leaves the service's names without an address, as its deletion would."""
+    old = world.documents.get(new.key)
+    return (
+        isinstance(old, GlobalService)
+        and isinstance(new, GlobalService)
+        and bool(old.spec.targets)
+        and has_no_destination(world, new)
+    )
+
+
 def _may_remove_names(world: World, key: DocumentKey, new: Document | None) -> bool:
     """Most changes cannot, and so need no count."""
     old = world.documents.get(key)
@@ -99,7 +115,9 @@ def _may_remove_names(world: World, key: DocumentKey, new: Document | None) -> b
                 or any(publication.spec.service_per_host for publication in world.dns_publications())
             )
         keeps_hosts = hosts.issuperset(old.spec.hosts) and bool(hosts) == bool(old.spec.hosts)
-        return not keeps_hosts or new.spec.mode == "observe" != old.spec.mode
+        return (
+            not keeps_hosts or new.spec.mode == "observe" != old.spec.mode or _loses_its_targets(world, new)
+        )
     if isinstance(new, DnsZone | DnsPublication):
         return not isinstance(old, DnsZone | DnsPublication) or old.spec != new.spec
     return new is None and isinstance(old, GlobalService | DnsZone | DnsPublication)
@@ -155,9 +173,11 @@ def _served_names(world: World, static_records: StaticRecordReader) -> _ServedNa
         for document in world.documents_of(GlobalService).values()
         if isinstance(document, GlobalService)
     }
+    records: dict[_Source, RecordTypesByName] = {}
     for rules in zones.all_rules():
+        records[_source_of(rules)] = static_records(rules.static_zone) if rules.static_zone else {}
         by_kind = served.by_source[_source_of(rules)] = defaultdict(set)
-        for name, types in static_records(rules.static_zone).items() if rules.static_zone else ():
+        for name, types in records[_source_of(rules)].items():
             by_kind[_STATIC].add(name)
             if not _ADDRESS_TYPES.isdisjoint(types):
                 served.static_addresses[_source_of(rules)].add(name)
@@ -174,7 +194,13 @@ def _served_names(world: World, static_records: StaticRecordReader) -> _ServedNa
         namespace = _owning_namespace(world, zones, host, is_listed_by)
         for rules in zones.containing(host):
             for key, is_listed in is_listed_by.items():
-                if namespace in (None, key.namespace) and rules.admits(key.namespace, is_listed=is_listed):
+                if (
+                    namespace in (None, key.namespace)
+                    and rules.admits(key.namespace, is_listed=is_listed)
+                    and not conflicting_record(
+                        records[_source_of(rules)], rules.origin, host, is_listed=is_listed
+                    )
+                ):
                     served.by_source[_source_of(rules)][_HOSTS].add(host)
     return served
 

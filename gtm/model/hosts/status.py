@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from enum import StrEnum
 from typing import NamedTuple
 
-from gtm.model.document import DnsZone
+from gtm.model.document import AllDownFallback, DnsZone, GlobalService
 from gtm.model.hosts.ownership import (
     SUCCESSOR,
     Claim,
@@ -60,6 +60,24 @@ def inline_record_types(zone: DnsZone) -> RecordTypesByName:
         relative = zone.spec.origin if name in {"@", ""} else f"{name}.{zone.spec.origin}"
         types[name[:-1] if name.endswith(".") else relative].add(record.type.upper())
     return dict(types)
+
+
+def conflicting_record(
+    types_by_name: RecordTypesByName, origin: str, host: str, *, is_listed: bool
+) -> str | None:
+    """Return the static record that keeps a host from being served, as gtm.dns.compiler finds it."""
+    for name in (host, *parent_names(host)) if types_by_name else ():
+        blocking = ["DNAME"] if name != host else ["CNAME"] if is_listed else ["CNAME", "A", "AAAA"]
+        for rtype in blocking if name == origin else [*blocking, "NS"]:
+            if rtype in types_by_name.get(name, ()):
+                return f"the {rtype} record of {name}"
+    return None
+
+
+def has_no_destination(world: World, service: GlobalService) -> bool:
+    """Return whether neither the resource nor a cluster gives the service an address."""
+    has_fallback = isinstance(service.spec.routing.all_down, AllDownFallback)
+    return not (service.spec.targets or has_fallback or world.services.get(service.service))
 
 
 class HostStatuses:
@@ -138,20 +156,12 @@ class HostStatuses:
         return HostReason.ZONE_CONFLICT, f"conflicts with {conflicts[str(admitting[0])]} in {admitting[0]}"
 
     def _conflict(self, rules: ZoneRules, host: str, claim: Claim) -> str | None:
-        """Return the static record that keeps a host from being served, as gtm.dns.compiler finds it."""
         if rules.static_zone is None:
             return None
         if rules.origin not in self._record_types:
             self._record_types[rules.origin] = self._read_record_types(rules.static_zone)
-        types_by_name = self._record_types[rules.origin]
-        for name in (host, *parent_names(host)):
-            blocking = (
-                ["DNAME"] if name != host else ["CNAME", "A", "AAAA"] if claim.is_discovered else ["CNAME"]
-            )
-            for rtype in blocking if name == rules.origin else [*blocking, "NS"]:
-                if rtype in types_by_name.get(name, ()):
-                    return f"the {rtype} record of {name}"
-        return None
+        types = self._record_types[rules.origin]
+        return conflicting_record(types, rules.origin, host, is_listed=not claim.is_discovered)
 
 
 def _how_to_succeed(world: World, owner: HostOwner, namespace: str, claims: Sequence[Claim]) -> str:
