@@ -284,3 +284,5 @@ class HostRules:
 
     hosts: frozenset[str]
     rules: tuple[HttpRoutingRule, ...]
+    failure: str = ""
+    """The exception that the translation of the rules has raised, if any. It closes the service."""

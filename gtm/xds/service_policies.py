@@ -363,7 +363,8 @@ def _build_or_close(
         )
         for index, spec in enumerate(document.spec.ports)
     ]
-    if not (failure := failures.get(key)):
+    failed_rules = (group.failure for group in routes.http_routes.get(key, ()) if group.failure)
+    if not (failure := failures.get(key) or next(failed_rules, "")):
         with ErrorTrap() as trap:
             return _build_service(document, hosts, ports, resources, routes, fleet_settings)
         failure = trap.error

@@ -28,6 +28,7 @@ from gtm.model.document.gateway_api.http_route import (
     ValueMatchPart,
 )
 from gtm.model.document.index import Rank, Ranked, key_by_rank
+from gtm.model.errors import ErrorTrap
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import (
     MILLION,
@@ -97,7 +98,7 @@ def route_rules(
     """Return the rules for each service. `routes_by_age` are ranked by age. Hosts in `owners` are skipped."""
     memo = memo or Memo()
     return memo.map_items(
-        _service_rules,
+        _rules_or_failure,
         memo.map_grouped(_attachments, key_by_rank(routes_by_age), host_index, owners),
         host_index,
     )
@@ -116,6 +117,14 @@ def _attachments(
             _, hosts = attachments.setdefault(key, (document, {}))
             hosts[host] = hosts[host].joined(scope) if host in hosts else scope
     return attachments
+
+
+def _rules_or_failure(
+    attachments: Mapping[Rank, _RouteWithHostScopes], host_index: HostIndex
+) -> tuple[HostRules, ...]:
+    with ErrorTrap() as trap:
+        return _service_rules(attachments, host_index)
+    return (HostRules(hosts=frozenset(), rules=(), failure=trap.error),)
 
 
 def _service_rules(

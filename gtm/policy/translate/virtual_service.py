@@ -30,6 +30,7 @@ from gtm.model.document.istio.http_route_fields import (
     claim_path,
     grpc_code,
 )
+from gtm.model.errors import ErrorTrap
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import (
     MILLION,
@@ -96,14 +97,17 @@ def _host_rules_by_service(
     if not document.spec.http:
         return groups
     for key, names in matched_services(document, host_index).items():
-        for internal_and_public, owned in owners.owned_hosts(document, names).items():
-            _, is_public = internal_and_public
-            host_groups = owners.group_by_merged(owned) if is_public else [((), owned)]
-            for merged, hosts in host_groups:
-                merged_rules = [rule for source in merged for rule in rules_of(source, key)]
-                groups.setdefault(key, []).extend(
-                    _host_rule_groups(hosts, internal_and_public, rules_of(document, key), merged_rules)
-                )
+        with ErrorTrap() as trap:
+            for internal_and_public, owned in owners.owned_hosts(document, names).items():
+                _, is_public = internal_and_public
+                host_groups = owners.group_by_merged(owned) if is_public else [((), owned)]
+                for merged, hosts in host_groups:
+                    merged_rules = [rule for source in merged for rule in rules_of(source, key)]
+                    groups.setdefault(key, []).extend(
+                        _host_rule_groups(hosts, internal_and_public, rules_of(document, key), merged_rules)
+                    )
+        if trap.error:
+            groups[key] = [HostRules(hosts=frozenset(), rules=(), failure=trap.error)]
     return groups
 
 

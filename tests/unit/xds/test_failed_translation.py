@@ -7,12 +7,13 @@ import pytest
 
 from gtm.control.writes.gateway_check import check_gateway_config
 from gtm.model.persistent_map import Map
+from gtm.policy.translate import http_route, virtual_service
 from gtm.xds import service_policies
 from gtm.xds.resource import CLUSTER
 from gtm.xds.resources.cluster import clusters
 from gtm.xds.snapshot import build_assignment, prepare_translation
 from tests.support.failed_translation import STEPS, WEB, break_web, fleet_with_route_to_web
-from tests.support.gateway_world import service_document
+from tests.support.gateway_world import policy_document, service_document
 from tests.unit.xds.patched import host
 
 FLEET = fleet_with_route_to_web({"eu": "eu.test"})
@@ -57,3 +58,31 @@ def test_a_write_that_makes_a_translation_fail_is_rejected(monkeypatch):
     (error,) = check_gateway_config(without, [web], ())
     assert "error" in str(error)
     assert "translating shop/web" in error.message
+
+
+ROUTES = {
+    (virtual_service, "translate_virtual_service"): """apiVersion: networking.istio.io/v1
+kind: VirtualService
+metadata: {namespace: shop, name: web}
+spec: {hosts: [web], http: [{route: [{destination: {host: web}}]}]}""",
+    (http_route, "translate_route"): """apiVersion: gateway.networking.k8s.io/v1
+kind: HTTPRoute
+metadata: {namespace: shop, name: web}
+spec:
+  parentRefs: [{group: "", kind: Service, name: web}]
+  rules: [{backendRefs: [{name: web, port: 80}]}]""",
+}
+
+
+@pytest.mark.parametrize(("step", "manifest"), ROUTES.items(), ids=["VirtualService", "HTTPRoute"])
+def test_a_failure_in_a_route_closes_the_service_that_it_is_for(monkeypatch, step, manifest):
+    original = getattr(*step)
+
+    def broken(document, *arguments):
+        return 1 / 0 if document.metadata.name == "web" else original(document, *arguments)
+
+    monkeypatch.setattr(*step, broken)
+    built = assignment(replace(FLEET, policies=(*FLEET.policies, policy_document(manifest))))
+    (message,) = built.translation.catalog.failure_messages
+    assert message.startswith("translating shop/web")
+    assert built.translation.catalog.services[WEB].service.ports[0].security.requests.allow == ()
