@@ -166,6 +166,7 @@ async def test_sync_logs_what_a_change_breaks_and_shows_it_in_the_status(fleet):
     target = {"cluster": "east", "address": "192.0.2.1", "check": False}
     await fleet.client.post("documents", {"text": ZONE})
     fleet.eu.set("web", 80, hosts=["www.example.com"], targets=[target])
+    fleet.eu.set("api", 80, hosts=["api.example.com"], targets=[target])  # A zone's last name would be held.
     await fleet.sync(fleet.eu)
     assert "would lose" not in fleet.eu.conditions["web"]["message"]
 
