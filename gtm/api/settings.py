@@ -125,7 +125,7 @@ class ApiSettings(ListenSettings):
     local_listen: ListenAddress | None = None
     """A loopback `address:port` that serves the API and dashboard without TLS. It accepts tokens only."""
     retention: RetentionSettings = Field(default_factory=RetentionSettings)
-    """Limits on audit records, past drills and expired overrides (docs/operations/audit.md)."""
+    """Limits on audit records, past drills and expired overrides (docs/operations/changes.md)."""
 
     @model_validator(mode="after")
     def _local(self) -> Self:

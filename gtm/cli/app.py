@@ -240,7 +240,7 @@ app = typer.Typer(
     "If a site is lost (docs/recovery/lost-site.md): `gtm status` shows what is down and the next command. "
     "`gtm recovery run` moves an application with its database, and `gtm takeover` regains control "
     "if etcd has lost its quorum.\n\n"
-    "If a change broke something (docs/operations/bad-change.md): `gtm status` and `gtm audit` show the "
+    "If a change broke something (docs/operations/changes.md): `gtm status` and `gtm audit` show the "
     "recent changes, and `gtm rollback` undoes one. If you changed the file of `gtm up`, restore its "
     "previous version instead.\n\n"
     "`gtm COMMAND -h` shows options and examples.",

@@ -366,7 +366,7 @@ class StandaloneApiSettings(SettingsPart):
     listen: ListenAddress | None = None
     """A loopback `address:port`. The default is 127.0.0.1:5380, or the next free port."""
     retention: RetentionSettings = Field(default_factory=RetentionSettings)
-    """Limits on audit records, past drills and expired overrides (docs/operations/audit.md)."""
+    """Limits on audit records, past drills and expired overrides (docs/operations/changes.md)."""
 
     @field_validator("listen")
     @classmethod

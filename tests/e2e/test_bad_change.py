@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The example of docs/operations/bad-change.md, with real gateways, agents and managers."""
+"""The example of docs/operations/changes.md, with real gateways, agents and managers."""
 
 import asyncio
 

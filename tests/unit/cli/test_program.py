@@ -132,7 +132,7 @@ def test_the_help_lists_init_and_up_first():
     ("emergency", "commands", "runbook"),
     [
         ("If a site is lost", ["status", "recovery run", "takeover"], "docs/recovery/lost-site.md"),
-        ("If a change broke something", ["status", "audit", "rollback"], "docs/operations/bad-change.md"),
+        ("If a change broke something", ["status", "audit", "rollback"], "docs/operations/changes.md"),
     ],
 )
 def test_the_help_says_what_to_run_in_an_emergency(emergency, commands, runbook):
