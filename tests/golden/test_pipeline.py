@@ -10,8 +10,10 @@ from gtm.xds.findings import gateway_findings
 from gtm.xds.gates.envoy_gates import EnvoyGates
 from gtm.xds.link_checks import LinkCheckInserter
 from gtm.xds.pipeline import ReplicaPipeline, add_runtime_layer
+from gtm.xds.snapshot import build_assignment, prepare_translation
+from gtm.xds.translator import shared_resources
 from gtm.xds.validation import check_snapshot
-from tests.golden.render import case_names, envoy_output, outputs, published, run_agent, world_of
+from tests.golden.render import case_names, envoy_output, outputs, plan_of, published, run_agent, world_of
 
 STEP_NAMES = [step.__name__ for step in ReplicaPipeline(EnvoyGates("", "")).steps()]
 
@@ -25,6 +27,20 @@ def test_the_final_output_is_valid(case):
 def test_the_check_of_a_write_accepts_the_input(case):
     world = world_of(case)
     assert gateway_findings(world.evolve(gateways=Map(dict.fromkeys(world.clusters(), Map())))) == {}
+
+
+@pytest.mark.parametrize("case", case_names())
+def test_the_assignment_stays_valid_whichever_service_fails_to_translate(case, monkeypatch):
+    world, plan, build = world_of(case), plan_of(case), shared_resources.build_service_parts
+    for key in shared_resources.read_catalog(world).services:
+
+        def broken(service, *arguments, key=key):
+            return 1 / 0 if service.key == key and not service.failure else build(service, *arguments)
+
+        monkeypatch.setattr(shared_resources, "build_service_parts", broken)
+        translation = prepare_translation(world, plan)
+        assert len(translation.catalog.failure_messages) == 1, key
+        assert build_assignment(translation, "eu", None)[1] == (), key
 
 
 def output_without(case, step_name):
