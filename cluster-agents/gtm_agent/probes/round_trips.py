@@ -35,7 +35,7 @@ _MAX_CONCURRENT = 32
 _PAUSE_S, _MAX_CPU_FRACTION = 1.0, 0.02
 _PARSED_AT_ONCE = 20
 _TCP_INFO_RTT = struct.Struct("68xI")
-"""`tcpi_rtt` in Linux's `struct tcp_info`, in microseconds."""
+"""The round trip in microseconds, in the structure that Linux returns for TCP_INFO."""
 
 
 async def measure_round_trip_s(gateway: GatewayAddress) -> float:

@@ -264,8 +264,7 @@ def bootstrap(
 ) -> None:
     """Print an Envoy bootstrap that loads all configuration from the cluster's agent.
 
-    Assumed values are listed on standard error. Without --secrets or --spire, Envoy keeps its initial
-    identity until it restarts.
+    Assumed values are listed on standard error. Envoy reloads its identity only with --secrets or --spire.
 
     Example: gtm xds bootstrap --cluster eu --secrets /etc/gtm/envoy-secrets > envoy.json
     """
