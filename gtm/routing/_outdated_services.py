@@ -122,7 +122,8 @@ def _outdated_services(
             [key for key in pending if not planned_services[key].is_complete],
         )
     changes = _Changes(plan_cache.fleet, fleet)
-    urgent, deferrable = [], []
+    urgent: list[ServiceKey] = []
+    deferrable: list[ServiceKey] = []
     for key in (
         fleet.services if changes.is_fleet_wide else _services_to_check(plan_cache, fleet, changes.demand)
     ):

@@ -223,7 +223,8 @@ def _isolated_candidates(
     fleet: FleetInputs, keys: Iterable[ServiceKey]
 ) -> tuple[list[tuple[ServiceInputs, CandidateClusters]], dict[ServiceKey, str]]:
     """Return the services with their candidates, and the errors of those that have none."""
-    services, errors = [], {}
+    services: list[tuple[ServiceInputs, CandidateClusters]] = []
+    errors = {}
     groups: dict[FailoverGroupKey, list[tuple[ServiceInputs, CandidateClusters]]] = {}
     for key in keys:
         with ErrorTrap() as trap:

@@ -5,6 +5,8 @@ from collections.abc import Iterator
 from contextlib import suppress
 from pathlib import Path, PurePosixPath
 
+from gtm.runtime.files.encoding import read_text
+
 _UNLIMITED_BYTES = 1 << 60
 """Version 1 shows "no limit" as a number above this."""
 
@@ -20,7 +22,7 @@ def memory_limit_mib(root: Path = Path("/")) -> int | None:
 
 def _limit_files(root: Path) -> Iterator[Path]:
     with suppress(OSError, ValueError):
-        for line in (root / "proc/self/cgroup").read_text().splitlines():
+        for line in read_text(root / "proc/self/cgroup").splitlines():
             _, controllers, path = line.split(":", 2)
             group = PurePosixPath(path.lstrip("/"))
             # A container can see its group's full path, and have only that group mounted at the root.

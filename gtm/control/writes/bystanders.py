@@ -11,6 +11,7 @@ connection costs only time. If a resource can apply to services that it does not
 import re
 from collections import defaultdict, deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from typing import TypeVar
 from weakref import ref
 
 from gtm.model.document import (
@@ -31,6 +32,8 @@ from gtm.model.persistent_map import Map
 from gtm.model.world import World
 from gtm.policy.index.hosts import hosts_of
 
+_Key = TypeVar("_Key")
+_Value = TypeVar("_Value")
 _ROUTES = (VirtualService, HTTPRoute, GRPCRoute, TCPRoute, TLSRoute)
 NAME = re.compile(r"[a-z0-9*][a-z0-9_./-]*")
 _JSON_ESCAPE = re.compile(r"\\[nrt]")
@@ -61,7 +64,7 @@ def _find_bystanders(
     world: World, documents_to_write: Sequence[Document], keys_to_delete: Collection[DocumentKey]
 ) -> set[DocumentKey]:
     changed = {*(document.key for document in documents_to_write), *keys_to_delete}
-    versions = [*documents_to_write, *filter(None, map(world.documents.get, changed))]
+    versions = [*documents_to_write, *(world.documents[key] for key in changed if key in world.documents)]
     routes = world.documents_of(*_ROUTES, DestinationRule)
     if (
         world.documents_of(EnvoyFilter)
@@ -221,13 +224,14 @@ def _without(world: World, omitted: Collection[DocumentKey]) -> World:
     if not omitted:
         return world
     services = {(key.namespace, key.name) for key in omitted if key.kind == "GlobalService"}
-    reports, stored = (
-        Map({key: each for key, each in table.items() if key not in services})
-        for table in (world.services, world.stored_services or Map())
-    )
+    stored = world.stored_services
     return world.evolve(
-        documents=Map({key: each for key, each in world.documents.items() if key not in omitted}),
-        created=Map({key: each for key, each in world.created.items() if key not in omitted}),
-        services=reports,
-        stored_services=None if world.stored_services is None else stored,
+        documents=_except(world.documents, omitted),
+        created=_except(world.created, omitted),
+        services=_except(world.services, services),
+        stored_services=None if stored is None else _except(stored, services),
     )
+
+
+def _except(table: Map[_Key, _Value], keys: Collection[object]) -> Map[_Key, _Value]:
+    return Map({key: each for key, each in table.items() if key not in keys})

@@ -30,7 +30,9 @@ def change_scope(
     written = [each for each in documents if changes_behavior(world.documents.get(each.key), each)]
     keys = [*(document.key for document in written if not _keeps_answers(world, document)), *keys_to_delete]
     unmeasured = [f"{_UNMEASURED_KINDS[key.kind]} {key}" for key in keys if key.kind in _UNMEASURED_KINDS]
-    old, created, reconfigured = world.global_services(), [], []
+    old = world.global_services()
+    created: list[str] = []
+    reconfigured: list[str] = []
     for service in (each for each in written if isinstance(each, GlobalService)):
         is_known = service.service in old or service.service in world.services
         (reconfigured if is_known else created).append(str(service.service))

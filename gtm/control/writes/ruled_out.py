@@ -59,7 +59,8 @@ def _ruled_out_by_rules(
 
 
 def _alters_requests(rule: HttpRoutePart) -> bool:
-    edits = (part.headers.request for part in (rule, *rule.route) if part.headers)
+    all_headers = (rule.headers, *(each.headers for each in rule.route))
+    edits = (headers.request for headers in all_headers if headers)
     return rule.rewrite is not None or any(each != type(each)() for each in edits)
 
 

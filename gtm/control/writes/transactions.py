@@ -319,14 +319,7 @@ async def write_documents(
                 raise
 
     async def commit_staged(staged: StagedChange, check_before_attempt: PreCommitConflictCheck) -> Committed:
-        body = {
-            "documents": audited_names(names),
-            "deleted": audited_names(deleted_keys),
-            "before": "",
-            "bulk": staged.change_id,
-            "resources": len(names),
-            **details,
-        }
+        body = _bulk_audit_body(staged, names, deleted_keys) | details
         compares = [*staged.commit_compares, *other_compares]
         puts = [*staged.commit_operations, *other_puts]
         return await commit(
@@ -342,6 +335,16 @@ async def write_documents(
         deletion_approver_and_reason=confirm_as,
         on_progress=on_progress,
     )
+
+
+def _bulk_audit_body(staged: StagedChange, names: list[str], deleted_keys: list[str]) -> dict[str, object]:
+    return {
+        "documents": audited_names(names),
+        "deleted": audited_names(deleted_keys),
+        "before": "",
+        "bulk": staged.change_id,
+        "resources": len(names),
+    }
 
 
 def _active_records(

@@ -12,7 +12,6 @@ Envoy has accepted it there.
 
 from collections.abc import Mapping
 from collections.abc import Set as AbstractSet
-from typing import Any
 
 from envoy.config.cluster.v3.cluster_pb2 import Cluster
 from envoy.config.core.v3.address_pb2 import BindConfig
@@ -102,11 +101,11 @@ class SocketOptions:
         return Resource(LISTENER, listener.name, version, (added, *listener.parts))
 
 
-def without_options(dump_entry: Mapping[str, Any]) -> Mapping[str, Any]:
+def without_options(dump_entry: Mapping[str, object]) -> Mapping[str, object]:
     """Undo the changes in an entry of Envoy's config dump, so that it can be compared with a snapshot."""
-    version = dump_entry.get("version_info", "")
+    version = str(dump_entry.get("version_info", ""))
     entry = {**dump_entry, "version_info": _plain(version)}
-    if listener := dump_entry.get("listener"):
+    if isinstance(listener := dump_entry.get("listener"), Mapping):
         added = (_LIMIT_SUFFIX in version) + (_BBR_SUFFIX in version)
         entry["listener"] = {**listener, "socket_options": listener.get("socket_options", [])[added:]}
     return entry

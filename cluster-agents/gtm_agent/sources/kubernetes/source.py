@@ -9,7 +9,6 @@ import asyncio
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
 
 from prometheus_client import CollectorRegistry, Gauge
 
@@ -137,7 +136,7 @@ class KubernetesSource:
             parent_history=self._parent_history,
         )
         self.metrics = InformerMetrics(registry)
-        self._informer_by_kind: dict[str, Informer[Any]] = {}
+        self._failure_by_kind: dict[str, Callable[[], str]] = {}
         self._exports = self._informer(EXPORTS, inventory.update_exports)
         self._informers = (
             self._informer(SERVICES, inventory.update_services),
@@ -166,8 +165,8 @@ class KubernetesSource:
         """Return one alert for all kinds that the agent cannot follow, with the first one's cause."""
         failures = {
             kind: reason
-            for kind, informer in self._informer_by_kind.items()
-            if (reason := informer.lasting_failure())
+            for kind, lasting_failure in self._failure_by_kind.items()
+            if (reason := lasting_failure())
         }
         if not failures:
             return []
@@ -294,5 +293,5 @@ class KubernetesSource:
             self._changed.set()
 
         informer = Informer(self._api, resource, on_changes, self.metrics)
-        self._informer_by_kind[resource.kind_name] = informer
+        self._failure_by_kind[resource.kind_name] = informer.lasting_failure
         return informer
