@@ -17,6 +17,7 @@ import msgspec
 import typer
 from rich.cells import cell_len
 from rich.console import Console, ConsoleOptions, RenderResult
+from rich.segment import Segment
 from rich.table import Table
 from rich.text import Text
 
@@ -48,6 +49,7 @@ E = TypeVar("E", bound=BaseException)
 _ApiCommand = Callable[Concatenate["ApiAccess", ...], Coroutine[object, object, None]]
 NARROW_COLUMNS = 60
 """Below this width, table cells would wrap in the middle of words."""
+_LONG_TABLE_ROWS = 100
 _UNWRAPPED_WIDTH = 10_000
 """The line width for pipes and files, whose readers need whole lines."""
 
@@ -302,8 +304,29 @@ def emit(text: str) -> bool:
 class _NarrowableTable(Table):
     """A table that prints each row as a paragraph on a narrow terminal."""
 
+    def _plain_lines(self, max_width: int) -> list[str]:
+        """Lay out a long table whose cells are plain and fit. Rich takes seconds for thousands of rows."""
+        if self.title or self.row_count < _LONG_TABLE_ROWS or any(row.style for row in self.rows):
+            return []
+        columns = []
+        for column in self.columns:
+            cells = [column.header, *column.cells]
+            texts = [
+                cell for cell in cells if isinstance(cell, str) and cell.isascii() and cell.isprintable()
+            ]
+            if len(texts) < len(cells) or column.justify != "left" or column.style:
+                return []
+            width = max(map(len, texts))
+            columns.append([text.ljust(width) for text in texts])
+        lines = list(map("  ".join, zip(*columns, strict=True)))
+        return lines if len(lines[0]) <= max_width else []
+
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> RenderResult:
         if options.max_width >= NARROW_COLUMNS:
+            if lines := self._plain_lines(options.max_width):
+                yield Text(lines[0], style="bold")
+                yield Segment("".join(f"{line}\n" for line in lines[1:]))
+                return
             if self.columns:  # users copy names from the first column, so the other columns wrap first
                 longest = max((cell_len(str(cell)) for cell in self.columns[0].cells), default=0)
                 self.columns[0].no_wrap = longest <= options.max_width // 2
