@@ -183,7 +183,7 @@ def test_doctor_names_the_losses_that_would_not_be_detected():
 @pytest.mark.parametrize("is_external", [True, False])
 def test_only_a_cluster_with_its_own_gateway_needs_a_trust_bundle(is_external):
     state = world([cluster("eu")], {"eu": [replace(gateway("gw"), connect_only=is_external)]})
-    findings = _findings(read_catalog(state), "eu")
+    findings = _findings(read_catalog(state), "eu", ())
     assert sum("trust bundle" in each for each in findings) == (0 if is_external else 2)
 
 
