@@ -27,7 +27,12 @@ from gtm.model.ids import ServiceKey
 from gtm.xds.resource import CLUSTER, LISTENER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
-from gtm.xds.resources.cluster.clusters import keep_stalled_connections, outlast_stalls, set_default_keepalive
+from gtm.xds.resources.cluster.clusters import (
+    STALL_TIMEOUT_S,
+    has_default_timeout,
+    keep_stalled_connections,
+    set_default_keepalive,
+)
 from gtm.xds.resources.listener import http_limits, internal
 from gtm.xds.resources.proto import pack, proto_duration
 from gtm.xds.resources.route.route_actions import header_value_option
@@ -101,9 +106,10 @@ def exit_resources(
     """
     cluster = internal.original_destination(_exit_name(service))
     cluster.circuit_breakers.CopyFrom(default_circuit_breakers())
-    cluster.connect_timeout.FromMilliseconds(
-        max(source.connect_timeout.ToMilliseconds() for source in service_clusters)
-    )
+    timeouts_ms = [source.connect_timeout.ToMilliseconds() for source in service_clusters]
+    if is_remote and any(map(has_default_timeout, service_clusters)):
+        timeouts_ms.append(round(STALL_TIMEOUT_S * 1000))
+    cluster.connect_timeout.FromMilliseconds(max(timeouts_ms))
     # The short TCP timeouts of an HTTP/2 port would be too strict for the service's other ports.
     source = min(service_clusters, key=lambda candidate: candidate.HasField("upstream_bind_config"))
     if source.HasField("upstream_connection_options"):
@@ -112,7 +118,6 @@ def exit_resources(
         cluster.upstream_bind_config.CopyFrom(source.upstream_bind_config)
     set_default_keepalive(cluster)
     if is_remote:
-        outlast_stalls(cluster)
         keep_stalled_connections(cluster)
     return tcp_listener(cluster.name), make_resource(CLUSTER, cluster.name, cluster)
 

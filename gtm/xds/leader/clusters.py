@@ -28,7 +28,12 @@ from gtm.xds.leader.roles import (
 )
 from gtm.xds.resource import CLUSTER, ENDPOINT, Resource, make_resource
 from gtm.xds.resources import names
-from gtm.xds.resources.cluster.clusters import PEER_LABEL, endpoint_selector_of, outlast_stalls
+from gtm.xds.resources.cluster.clusters import (
+    PEER_LABEL,
+    endpoint_selector_of,
+    has_default_timeout,
+    outlast_stalls,
+)
 from gtm.xds.resources.cluster.endpoints import (
     SOCKET_MATCH,
     empty_assignment,
@@ -85,7 +90,7 @@ def session_clusters(egress: Resource) -> Mapping[str, Resource]:
         stat_name = f"{service}@00{int(digest, 16)}|{egress.name.partition('|')[2]}"
         is_local = destination == names.LOCAL_ZONE
         cluster.alt_stat_name = names.local_cluster_for(stat_name) if is_local else stat_name
-        if not is_local:
+        if not is_local and has_default_timeout(original):
             outlast_stalls(cluster)  # The role check's own timeout detects a lost peer.
         clusters[destination] = make_resource(CLUSTER, cluster.name, cluster)
     return clusters

@@ -81,6 +81,9 @@ PORT_METADATA = "gtm.port"
 CONCURRENCY_METADATA = "gtm.adaptive_concurrency"
 """Envoy cluster metadata that holds the service's adaptive concurrency settings."""
 
+OWN_TIMEOUT_METADATA = "gtm.own_connect_timeout"
+"""Envoy cluster metadata that marks a connect timeout that equals the default, but is the user's choice."""
+
 STREAM_WINDOW_METADATA = "gtm.stream_window"
 """Envoy cluster metadata whose `mib` is the service's HTTP/2 stream window between gateways."""
 

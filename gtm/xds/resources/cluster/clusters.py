@@ -271,6 +271,7 @@ def _build_base_cluster(service: Service, port: ServicePortConfig, subset: str) 
         # With hedging, failover retries use the retry budget, so a dead endpoint must be ejected soon.
         tolerate_timeouts(cluster.outlier_detection)
     destination_rule.apply_traffic_policy(cluster, traffic_policy)
+    _mark_own_timeout(cluster, service, traffic_policy)
     if http2 and not cluster.HasField("upstream_connection_options"):
         _enable_tcp_keepalive(cluster)
     if port.proxies_connections:
@@ -303,6 +304,13 @@ def _build_base_cluster(service: Service, port: ServicePortConfig, subset: str) 
             for key, value in subset_policy.labels:
                 labels.fields[key].string_value = value
     return cluster
+
+
+def _mark_own_timeout(cluster: cluster_pb2.Cluster, service: Service, policy: EndpointPolicyPart) -> None:
+    """The agent raises a single-active service's default timeout, and sees no DestinationRule."""
+    pool = policy.connection_pool
+    if service.single_active and pool and pool.tcp and pool.tcp.connect_timeout == CONNECT_TIMEOUT_S:
+        cluster.metadata.filter_metadata[names.OWN_TIMEOUT_METADATA].SetInParent()
 
 
 def _describe_internal_hops(cluster: cluster_pb2.Cluster, port: ServicePortConfig) -> None:
@@ -349,9 +357,17 @@ def set_default_keepalive(cluster: cluster_pb2.Cluster) -> None:
         keepalive.keepalive_probes.value = 6
 
 
+def has_default_timeout(cluster: cluster_pb2.Cluster) -> bool:
+    """Return whether the user has left the connect timeout to gtm."""
+    return (
+        cluster.connect_timeout == proto_duration(CONNECT_TIMEOUT_S)
+        and names.OWN_TIMEOUT_METADATA not in cluster.metadata.filter_metadata
+    )
+
+
 def outlast_stalls(cluster: cluster_pb2.Cluster) -> None:
-    """Raise the default connect timeout to `STALL_TIMEOUT_S`. Any other timeout is the user's choice."""
-    if cluster.connect_timeout == proto_duration(CONNECT_TIMEOUT_S):
+    """Raise the default connect timeout to `STALL_TIMEOUT_S`."""
+    if has_default_timeout(cluster):
         cluster.connect_timeout.CopyFrom(proto_duration(STALL_TIMEOUT_S))
 
 
