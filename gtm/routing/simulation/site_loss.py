@@ -11,7 +11,7 @@ plan. If the fate of etcd's quorum is unknown, a service must leave both with an
 
 import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from itertools import takewhile
 
@@ -106,11 +106,15 @@ class _Answers:
     survivors: Survivors
     locally_probed: Collection[ClusterName]
     has_store: bool
+    equivalents: Mapping[ServiceKey, ServiceKey]
+    """The services with the same inputs and votes as an earlier one, and that one."""
+    _left_locally: set[tuple[ServiceKey, ClusterName]] = field(default_factory=set, init=False)
 
     def plan_with(self, key: ServiceKey, cluster: ClusterName) -> ServicePlan | None:
         """Return the plan of a DNS node that would still return the cluster, or None if none would."""
         shared = self.shared_plans[key]
-        if not _returns(shared, cluster):
+        case = self.equivalents.get(key, key), cluster
+        if case in self._left_locally or not _returns(shared, cluster):
             return None
         seen: list[ServiceLocalCheckResults] = []
         for node, probes in self._probes_by_node.items():
@@ -121,7 +125,10 @@ class _Answers:
                 local = plan_with_local_results(_for_dns(self.fleet, key), key, results) or shared
                 if _returns(local, cluster):
                     return local
-        return None if seen else shared
+        if not seen:
+            return shared
+        self._left_locally.add(case)
+        return None
 
     @cached_property
     def _probes_by_node(self) -> dict[str, ServiceLocalCheckResults]:
@@ -242,11 +249,19 @@ class _Loss:
             for name, gaps in self._cluster_gaps.items()
             if any(gap.cause in (Cause.WITNESS_QUORUM, Cause.ISOLATED_WITNESS) for gap in gaps)
         ]
-        return _Answers(fleet, plans, self._survivors, without_quorum, has_store=True)
+        return _Answers(fleet, plans, self._survivors, without_quorum, True, equivalents)
 
     @cached_property
     def _without_store(self) -> _Answers:
-        return _Answers(self._fleet, self._services, self._survivors, list(self._fleet.world.profiles), False)
+        # The predicted votes must be equal too, and only the state with etcd has them.
+        stored = Fingerprints(self._fleet, self._traits)
+        equivalents = {
+            key: first
+            for key, first in self._with_store.equivalents.items()
+            if stored.of(key) is not None and stored.of(key) == stored.of(first)
+        }
+        clusters = list(self._fleet.world.profiles)
+        return _Answers(self._fleet, self._services, self._survivors, clusters, False, equivalents)
 
 
 def _for_dns(fleet: FleetInputs, key: ServiceKey) -> FleetInputs:

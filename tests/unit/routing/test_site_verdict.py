@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The verdict on a lost site, and that whatif, doctor and recovery status all show it."""
 
+from unittest.mock import patch
+
 import pytest
 from msgspec.structs import replace
 
@@ -8,6 +10,8 @@ from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.model.outage import MemberHealth
 from gtm.recovery.plans.readiness.sites import recovery_status
 from gtm.routing.compute import replan
+from gtm.routing.local_plan import plan_with_local_results
+from gtm.routing.simulation import site_loss
 from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.routing.simulation.loss_verdict import Cause
 from gtm.routing.simulation.losses import after_loss
@@ -108,3 +112,23 @@ def test_services_with_a_capacity_and_callers_in_other_clusters_get_a_verdict():
     lost = min(world.clusters())
     assert verdict(world, lost).is_plain_yes
     assert [cause for _, cause, _ in gaps(world, lost, members("unknown"))] == [Cause.NO_DNS_NODE] * 3
+
+
+def test_equivalent_services_share_a_local_plan_but_no_other_service_does():
+    sites, etcd = ("fra", "nyc", "ams"), members("fra", "nyc")
+    world = checked(service(targets=TARGETS[:3]))
+    ((key, original),) = world.global_services().items()
+    cut_off = voted(world, results(NYC, passing=[FRA1, FRA2]), ["ams"])
+    states = {"web1": world, "web2": cut_off, "web3": world, "web4": cut_off}
+    for name, state in states.items():
+        metadata = original.metadata.model_copy(update={"name": name})
+        spec = original.spec.model_copy(update={"hosts": (f"{name}.shop.test",)})
+        copy = original.model_copy(update={"metadata": metadata, "spec": spec})
+        world = world.evolve(
+            documents=world.documents.set(copy.key, copy),
+            target_votes=world.target_votes.set(copy.service, state.target_votes[key]),
+        )
+    assert verdict(world, etcd=members(*sites)).is_plain_yes
+    with patch.object(site_loss, "plan_with_local_results", wraps=plan_with_local_results) as plan:
+        assert [name for name, _, _ in gaps(world, etcd=etcd)] == ["shop/web2", "shop/web4"]
+    assert {call.args[1].name for call in plan.call_args_list} == {"web", "web2", "web4"}
