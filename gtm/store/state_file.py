@@ -74,7 +74,7 @@ class WorldEncoder:
 
     def __init__(self) -> None:
         self._encoded_world = World()
-        self._document_parts: list[bytes] = []
+        self._document_parts: dict[DocumentKey, bytes] = {}
         self._report_parts: dict[ServiceKey, list[bytes]] = {}
 
     def encode(self, world: World) -> bytes:
@@ -84,7 +84,7 @@ class WorldEncoder:
             world, sections[name] = _split_off(world, fields)
         self._update_parts(world)
         record_parts = [
-            *self._document_parts,
+            *self._document_parts.values(),
             *(part for parts in self._report_parts.values() for part in parts),
             *_record_parts(world.evolve(documents=Map(), services=Map())),
         ]
@@ -113,8 +113,12 @@ class WorldEncoder:
         return b"".join([header.encode(), body])
 
     def _update_parts(self, world: World) -> None:
-        if world.documents is not self._encoded_world.documents:
-            self._document_parts = _record_parts(World(documents=world.documents))
+        for name in changed_keys(world.documents, self._encoded_world.documents):
+            if name in world.documents:
+                entry = keys.document(name), codec.encode(world.documents[name]).decode()
+                (self._document_parts[name],) = _json_parts([entry])
+            else:
+                self._document_parts.pop(name, None)
         for key in changed_keys(world.services, self._encoded_world.services):
             if key in world.services:
                 self._report_parts[key] = _record_parts(World(services=Map({key: world.services[key]})))

@@ -12,6 +12,7 @@ from gtm.control.preview.warnings import preview
 from gtm.control.writes.affected_services import affected_services
 from gtm.control.writes.bystanders import without_bystanders
 from gtm.control.writes.gateway_check import check_gateway_config
+from gtm.control.writes.name_removals import find_name_removal
 from gtm.control.writes.plan_change import with_changes_applied
 from gtm.model.persistent_map import Map
 from gtm.model.report import GatewayStatus
@@ -25,7 +26,7 @@ from tests.support.standalone import zone
 NAMES = [f"s{number:04}" for number in range(8)]
 HOSTS = [f"{name}.shop.test" for name in (*"abcdefghijkl", "x.a", "y.x.a", "x.b")] + ["shop.test"]
 ZONE = next(yaml.safe_load_all(zone()))
-USERS = ("preview.warnings", "writes.affected_services", "writes.gateway_check")
+USERS = ("preview.warnings", "writes.affected_services", "writes.gateway_check", "writes.name_removals")
 names, hosts = st.sampled_from(NAMES), st.sampled_from(HOSTS)
 references = hosts | st.builds("{}{}".format, names, st.sampled_from(["", ".bench", ".bench.global"]))
 
@@ -94,11 +95,16 @@ def fleet_of(documents):
 
 def results(world, written, deleted):
     steps = list(preview(world, written, deleted, compute_plan(world)[0]))
+    # Few names are at stake here, so hold the removal of even one.
+    with patch("gtm.model.hosts.removals.is_mass_removal", lambda removed, _total: removed > 0):
+        removal = find_name_removal(world, written, deleted)
+    event("removes names", removal is not None)
     return (
         sorted(repr(loss) for step in steps for loss in step.losses),
         [finding for step in steps for finding in step.findings],
         affected_services(world, written, deleted),
         check_gateway_config(world, written, deleted),
+        removal,
     )
 
 

@@ -19,20 +19,22 @@ from gtm.policy.translate.document_set import GatewayUse
 from gtm.xds.findings import gateway_findings
 
 
-def gateway_use_of(world: World) -> GatewayUse:
+def may_have_gateways(world: World) -> bool:
     """A fleet whose agents have not reported yet may get gateways, unless all its clusters have targets."""
     if world.profiles:
-        has_gateways = len(clusters_without_callers(world)) < len(world.profiles)
-    else:
-        names = world.cluster_names()
-        has_gateways = not names or not world.agentless_clusters().issuperset(names)
+        return len(clusters_without_callers(world)) < len(world.profiles)
+    names = world.cluster_names()
+    return not names or not world.agentless_clusters().issuperset(names)
+
+
+def gateway_use_of(world: World) -> GatewayUse:
     bypassing = frozenset(
         key
         for key, service in world.global_services().items()
         if is_client_only(service.spec, world.services.get(key, {}).values())
     )
     return GatewayUse(
-        has_gateways=has_gateways,
+        has_gateways=may_have_gateways(world),
         bypassing_services=bypassing,
         clusters_by_service=world.services,
         listeners_without_https=listeners_without_https(world.profiles),

@@ -6,10 +6,11 @@ from collections.abc import Collection, Sequence
 
 from msgspec import Struct
 
+from gtm.control.writes.bystanders import without_bystanders
 from gtm.control.writes.sync_copies import digest_of
 from gtm.dns.zone import records_for_clients
 from gtm.model.document import DnsZone, Document, GlobalService
-from gtm.model.hosts.removals import NameRemoval, held_removal
+from gtm.model.hosts.removals import NameRemoval, held_removal, may_remove_names
 from gtm.model.hosts.status import RecordTypesByName
 from gtm.model.ids import DocumentKey, DocumentName, FailedSafetyCheck
 from gtm.model.persistent_map import Map
@@ -53,7 +54,14 @@ def find_name_removal(
             parsed[id(zone)] = records_for_clients(zone)
         return parsed[id(zone)]
 
-    return held_removal(as_stored(world), changes, parse_once)
+    stored = as_stored(world)
+    if not any(may_remove_names(stored, key, new) for key, new in changes.items()):
+        return None
+    # Bystanders lose no name and only raise the totals, so they cannot turn a removal into a held one.
+    affected = without_bystanders(world, documents_to_write, keys_to_delete)
+    if affected is not world and held_removal(as_stored(affected), changes, parse_once) is None:
+        return None
+    return held_removal(stored, changes, parse_once)
 
 
 def edit_digest(world: World, documents_to_write: Sequence[Document], removal: NameRemoval) -> str:

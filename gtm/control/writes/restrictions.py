@@ -5,7 +5,7 @@ The check needs the whole fleet: a restriction may come before the service or ro
 in a fleet without gateways other controllers enforce it.
 """
 
-from gtm.control.writes.findings import gateway_use_of
+from gtm.control.writes.findings import may_have_gateways
 from gtm.model.world import World
 from gtm.policy.closed_access.gateway_restrictions import find_restricted_hosts
 from gtm.policy.closed_access.record import ClosedAccess
@@ -19,7 +19,7 @@ from gtm.policy.translate.document_set import DocumentSet, build_document_set
 
 def check_restrictions(world: World, new_world: World) -> list[Finding]:
     """Return an error for each such restriction that `new_world` adds."""
-    if not gateway_use_of(new_world).has_gateways:
+    if not may_have_gateways(new_world):
         return []
     resources = _resources(new_world)
     errors = _closing_restrictions(resources)

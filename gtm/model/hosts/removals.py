@@ -69,7 +69,7 @@ def held_removal(
 
     `world` has the stored resources and reports, without implicit services.
     """
-    causes = tuple(sorted(key for key, new in changes.items() if _may_remove_names(world, key, new)))
+    causes = tuple(sorted(key for key, new in changes.items() if may_remove_names(world, key, new)))
     if not causes or not world.documents_of(DnsZone, DnsPublication):
         return None
     documents = world.documents.mutate()
@@ -102,7 +102,7 @@ def _loses_its_targets(world: World, new: Document) -> bool:
     )
 
 
-def _may_remove_names(world: World, key: DocumentKey, new: Document | None) -> bool:
+def may_remove_names(world: World, key: DocumentKey, new: Document | None) -> bool:
     """Most changes cannot, and so need no count."""
     old = world.documents.get(key)
     if isinstance(new, GlobalService):

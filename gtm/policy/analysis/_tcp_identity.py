@@ -32,7 +32,7 @@ def _precondition(resources: DocumentSet) -> str:
 
 def check_protected_ports(resources: DocumentSet) -> Iterator[Finding]:
     prefix, policies = _precondition(resources), PortPolicies(resources)
-    with_http_port = {service.service for service in resources.proxied if service.has_requests}
+    with_http_port = cache(lambda: {each.service for each in resources.proxied if each.has_requests})
     public_ports = cache(lambda: translate_all_routes(resources).public_ports)
     for port in policies.ports(resources.proxied):
         lockouts = policies.lockouts(port)
@@ -49,7 +49,7 @@ def check_protected_ports(resources: DocumentSet) -> Iterator[Finding]:
             yield from _check_callers(port, port.access, prefix, is_public=is_public)
             yield from _check_conditions(port, policies, prefix)
             # check_connection_policies reports the HTTP fields of the other services.
-            if port.service.service in with_http_port and OTHER_WORKLOADS not in dict(port.access.callers):
+            if port.service.service in with_http_port() and OTHER_WORKLOADS not in dict(port.access.callers):
                 yield from _check_http_rules(port, port.access)
         if port.service.spec.bound_to and not lockouts:
             yield from _check_shared_policies(port, prefix)

@@ -106,6 +106,8 @@ def hosts_claimed_twice(resources: DocumentSet) -> Iterator[Finding]:
     for service in resources.services:
         for index, host in enumerate(service.spec.hosts):
             owner = owners.setdefault(host, service)
+            if owner is service:
+                continue
             if owner.service.namespace != service.service.namespace and is_synced(owner) != is_synced(
                 service
             ):
@@ -117,7 +119,7 @@ def hosts_claimed_twice(resources: DocumentSet) -> Iterator[Finding]:
                 old, new = (owner, service) if _names_successor(owner, service) else (service, owner)
                 path, message = f"spec.hosts[{old.spec.hosts.index(host)}]", f"{host} moves to {new.service}"
                 yield finding_on(Severity.INFO, old, path, message, "remove it here after the move")
-            elif owner is not service:
+            else:
                 message = f"{host} already belongs to {owner.service}, which is older, so it is ignored here"
                 yield finding_on(
                     Severity.ERROR, service, f"spec.hosts[{index}]", message, "remove it from one of them"
@@ -225,9 +227,10 @@ def weights_unread(resources: DocumentSet) -> Iterator[Finding]:
 
 def groups_of_one(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a group with only one service. It has no effect, because groups move services together."""
-    sizes = Counter((service.service.namespace, service.spec.group) for service in resources.services)
-    for service in resources.services:
-        if service.spec.group is not None and sizes[service.service.namespace, service.spec.group] == 1:
+    grouped = [service for service in resources.services if service.spec.group is not None]
+    sizes = Counter((service.service.namespace, service.spec.group) for service in grouped)
+    for service in grouped:
+        if sizes[service.service.namespace, service.spec.group] == 1:
             message = (
                 f"no other service in namespace {service.service.namespace} is in group {service.spec.group}"
             )
@@ -274,6 +277,8 @@ def destination_rules_unread(resources: DocumentSet) -> Iterator[Finding]:
 
 def destination_rules_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports DestinationRule settings that gateways ignore or that weaken failover."""
+    if not resources.destination_rules:
+        return
     for rule, path, message, hint in check_traffic_policies(
         resources.destination_rules,
         resources.proxied,

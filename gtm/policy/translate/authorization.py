@@ -325,6 +325,8 @@ def check_security_policies(
 
     `trust_domain_aliases` come from the WorkloadIdentity resource, if there is one.
     """
+    if not (policies or request_authentications):
+        return
     own_domains = {cluster.spec.trust_domain for cluster in clusters if cluster.spec.trust_domain}
     federated_domains = {federation.spec.trust_domain for federation in federations} - own_domains
     documents: list[IstioSecurityPolicy] = [*policies, *request_authentications]

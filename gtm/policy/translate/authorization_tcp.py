@@ -63,6 +63,8 @@ def check_connection_policies(
     request_authentications: Sequence[RequestAuthentication],
 ) -> Iterator[SecurityFinding]:
     """Report HTTP-only security settings that apply to a service without an HTTP port."""
+    if not (policies or request_authentications):
+        return
     policy_index = by_target(policies)
     jwt_index = by_target(request_authentications)
     for service in services:

@@ -1,8 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """A saved world: read back whole, or refused."""
 
+from unittest.mock import patch
+
 import pytest
 
+from gtm.model.document_base import DocumentBase
 from gtm.model.errors import RecordError
 from gtm.model.world import World
 from gtm.store import codec
@@ -64,3 +67,17 @@ def test_unchanged_resources_and_reports_are_not_encoded_again() -> None:
     first_lines = lines_run(lambda: encoder.encode(world))
     smaller = world.evolve(services=world.services.delete(min(world.services)))
     assert lines_run(lambda: encoder.encode(smaller)) < first_lines / 5
+
+
+def test_only_a_changed_resource_is_encoded_again() -> None:
+    encoder = WorldEncoder()
+    world = large_world(Size(services=5, clusters=3, presence=1))
+    encoder.encode(world)
+    added = cluster("new")
+    larger = world.evolve(documents=world.documents.set(added.key, added))
+    with patch.object(codec, "encode", wraps=codec.encode) as encode:
+        data = encoder.encode(larger)
+    assert [call.args[0] for call in encode.call_args_list if isinstance(call.args[0], DocumentBase)] == [
+        added
+    ]
+    assert load_world(data) == without_signals(larger)
