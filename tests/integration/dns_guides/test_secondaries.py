@@ -35,7 +35,8 @@ async def test_each_server_transfers_the_zone_and_follows_a_change(shell):
                 await shell.until_output(f"dig +short @{SECONDARY} www.example.com", rf"^203.0.113.{number}$")
                 await shell.until_output(status)
 
-        shell.write("gtm/gtm.yaml", f"{ZONE}---\n{GUIDE.block('catalog: true')}")
+        served = shell.path("gtm/gtm.yaml").read_text()
+        shell.write("gtm/gtm.yaml", f"{served}---\n{GUIDE.block('catalog: true')}")
         await shell.until_output(transfer.replace("example.com", "catalog.example"), r"PTR\s+example\.com\.$")
 
 
