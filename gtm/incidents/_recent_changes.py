@@ -6,10 +6,11 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from gtm.incidents.change_verdict import failed_as_often_before
+from gtm.incidents.change_verdict import may_have_caused
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.removed_names import names_removed_by, recorded_removals
 from gtm.incidents.wording import CHECK_RELEASE, abbreviate_names
+from gtm.model.change_samples import ONSET_S
 from gtm.model.ids import ServiceName
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.recent_changes import WATCH_WINDOW_S, RecentChange
@@ -37,7 +38,7 @@ def changes_before(incident: Incident, world: World, facts: LocalProcessHealth) 
         if start - _RECENT_S <= change.plan_time <= start + _START_TOLERANCE_S and not change.undoes
     ]
     if incident.kind != "name-removed":
-        return [change for change in recent if _is_suspect(change, incident, world, facts)]
+        return [change for change in recent if _is_suspect(change, incident, start, world, facts)]
     removals = recorded_removals(world, facts.recent_changes)
     explained = removals.keys() | facts.unexported_hosts
     suspects = {record for record, _ in removals.values()} | {
@@ -49,24 +50,22 @@ def changes_before(incident: Incident, world: World, facts: LocalProcessHealth) 
     return [change for change in in_effect if change.record in suspects]
 
 
-def _is_suspect(change: RecentChange, incident: Incident, world: World, facts: LocalProcessHealth) -> bool:
-    """Undoing a change ends no errors that are older, nor those of a service that it created."""
-    services = [name for name in incident.services if change.affects(name)]
-    if incident.kind not in ("service-errors", "client-errors"):
-        return bool(services)
+def _is_suspect(
+    change: RecentChange, incident: Incident, start: float, world: World, facts: LocalProcessHealth
+) -> bool:
+    """The judge decides. Where it has no calls to go by, the incident must begin as soon as a harm would."""
+    findings = [may_have_caused(world, change, name) for name in incident.services if change.affects(name)]
+    if any(findings):
+        return True
+    is_about_calls = incident.kind in ("service-errors", "client-errors")
+    if not findings or (is_about_calls and None not in findings):
+        return False
     previous = next((each for each in facts.previous_incidents if each.id == incident.id), None)
-    # The agents drop their baselines after the watch, so a change that was cleared by then stays cleared.
-    was_cleared = (
-        previous is not None
-        and world.clock - change.plan_time > WATCH_WINDOW_S
-        and not re.search(
-            rf"\b(record|rollback) {change.record}\b", f"{previous.summary} {previous.next_step}"
-        )
-    )
-    return not was_cleared and any(
-        name not in change.scope.created and not failed_as_often_before(world, change, name)
-        for name in services
-    )
+    if previous and world.clock - change.plan_time > WATCH_WINDOW_S:
+        # The agents drop their baselines after the watch, so the finding from before that stays.
+        text = f"{previous.summary} {previous.next_step}"
+        return re.search(rf"\b(record|rollback) {change.record}\b", text) is not None
+    return start - change.plan_time <= ONSET_S
 
 
 def _can_concern(change: RecentChange, owner: ServiceName | None) -> bool:

@@ -16,6 +16,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import StrEnum
+from http import HTTPStatus
 from typing import NamedTuple
 
 from gtm.incidents.removed_names import missed_names, names_removed_by
@@ -33,7 +34,7 @@ from gtm.model.change_samples import (
 )
 from gtm.model.ids import ClusterName, ServiceKey, ServiceName
 from gtm.model.plan import Liveness, RoutingPlan
-from gtm.model.recent_changes import RecentChange
+from gtm.model.recent_changes import STALE_AFTER_S, RecentChange
 from gtm.model.signals import ResponseSample
 from gtm.model.world import World
 from gtm.routing.calls import change_samples, failing_callers, unwatched_clusters
@@ -43,6 +44,10 @@ _HIDDEN_SHARE = 0.05
 """A change does not pass if the usual failures could hide that it fails this share of the calls."""
 _LIKELY, _SURE = 2, 3
 """Standard deviations."""
+_STEADY_DISPERSION = 1 / 3
+"""Callers below this keep a pace. Their counts differ between reports, but those errors do not add up."""
+_DECISIVE_LOG_ODDS = 6
+"""Chance reaches these odds in one watch of 400, however often the managers look."""
 
 _CONFIGURED = frozenset(
     {Outcome.DENIED, Outcome.LIMITED, Outcome.REDIRECTED, Outcome.UNROUTED, Outcome.REJECTED}
@@ -98,10 +103,12 @@ class Harm:
     """The callers' clusters. It is empty if clients fail in DNS."""
     outcomes: frozenset[str] = frozenset()
     """The gateways' own failures. It is empty for an outage, whose origin is unknown."""
+    may_be_scanner: bool = False
+    """They began with the change, but the successes vary too much to show a loss. That is only a warning."""
 
     @property
     def is_critical(self) -> bool:
-        return self.share >= _CRITICAL_SHARE
+        return self.share >= _CRITICAL_SHARE and not self.may_be_scanner
 
     def is_like(self, other: "Harm") -> bool:
         shares_outcome = self.outcomes == other.outcomes or not self.outcomes.isdisjoint(other.outcomes)
@@ -120,6 +127,10 @@ class Judgement:
     harms: tuple[Harm, ...] = ()
     other_suspects: tuple[int, ...] = ()
     """The other changes that the same failures blame, newest first."""
+
+    @property
+    def may_be_scanner(self) -> bool:
+        return bool(self.harms) and all(harm.may_be_scanner for harm in self.harms)
 
 
 class _Doubt(NamedTuple):
@@ -154,6 +165,10 @@ class _Calls:
         return sum(sample.calls for sample in self.samples.values())
 
     @property
+    def window_s(self) -> float:
+        return max(sample.window_s for sample in self.samples.values())
+
+    @property
     def successes(self) -> int:
         return sum(sample.successes for sample in self.samples.values())
 
@@ -180,6 +195,23 @@ class _Calls:
         """Return whether so many calls have probably taken the place of successes."""
         missing = self.missing_successes
         return missing > count / 2 and _is_clear(missing, self._variance, _LIKELY)
+
+    def have_replaced(self, count: float) -> bool:
+        """Return whether that is proven. It is a sequential test against the calls being added."""
+        spread = sum(
+            (each.dispersion - _STEADY_DISPERSION) * each.usual_per_s for each in self.samples.values()
+        )
+        log_odds = 1 if spread < 0 else _DECISIVE_LOG_ODDS
+        return count * (self.missing_successes - count / 2) >= log_odds * self._variance
+
+    def most_harm(self, failures: _Excess) -> float:
+        """Return how many new failures the usual ones can hide. Steady successes lower the bound."""
+        weight = failures.variance / (failures.variance + self._variance or 1)
+        both = (1 - weight) * failures.excess + weight * max(0.0, self.missing_successes)
+        return min(
+            failures.excess + _SURE * math.sqrt(failures.variance),
+            both + _SURE * math.sqrt((1 - weight) * failures.variance),
+        )
 
     def are_added(self, count: float, deviations: float) -> bool:
         """Return whether so many calls have come on top of the usual successes, as a scanner's do."""
@@ -270,14 +302,26 @@ def _failing_records(world: World) -> dict[int, bool]:
     return records
 
 
-def failed_as_often_before(world: World, change: RecentChange, service: ServiceName) -> bool:
-    """Return whether the baseline explains the failures that a service has had since a change."""
-    kinds = [
-        each for calls in _calls_since(world, change) if calls.service == service for each in calls.excesses()
-    ]
-    failures = [each for each in kinds if each.outcome != Outcome.SLOW]
-    has_risen = any(_is_clear(each.excess, each.variance, _SURE) for each in failures)
-    return any(each.variance for each in failures) and not has_risen
+def may_have_caused(world: World, change: RecentChange, service: ServiceName) -> bool | None:
+    """Return whether a service's current failures implicate a change, or None if that is not measured.
+
+    These are the failures that break a change, and those that only their share or origin keeps from that.
+    """
+    possible = _possible_outcomes(change)
+    if not possible or service in change.scope.created:
+        return False
+    if any(change.record in each.changes for each in failing_callers(world).get(service, {}).values()):
+        return True
+    measured = [calls for calls in _calls_since(world, change) if calls.service == service]
+    failures = [each for calls in measured for sample in calls.samples.values() for each in sample.failures]
+    new = [each for each in failures if each.is_ongoing and each.new >= MIN_CALLS / 2]
+    if any(each.outcome == Outcome.REDIRECTED for each in new):
+        possible |= {Outcome.BACKEND}
+    if any(
+        each.outcome in possible and (each.began_s < ONSET_S or each.outcome in _CONFIGURED) for each in new
+    ):
+        return True
+    return False if measured and not unwatched_clusters(world, change.record) else None
 
 
 def is_outage(world: World, service: ServiceName, failing: Mapping[ClusterName, ResponseSample]) -> bool:
@@ -353,13 +397,19 @@ def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, cal
     replaced = sum(
         -each.excess for each in calls.excesses() if each.outcome != Outcome.SLOW and each.has_fallen
     )
-    if count < max(MIN_CALLS, 2 * replaced) or not any(each.is_ongoing for _, each in blamed):
+    rise = count - replaced
+    has_replaced = rise >= MIN_CALLS and calls.have_replaced(rise)
+    has_risen = count >= max(MIN_CALLS, 2 * replaced) or has_replaced
+    if not has_risen or not any(each.is_ongoing for _, each in blamed):
         return
-    if _may_be_scanner(calls, count, [each for _, each in blamed]):
+    scannable = [each for _, each in blamed if _can_scanner_get(each)]
+    has_others = not scannable or sum(each.new for _, each in blamed if each not in scannable) >= MIN_CALLS
+    is_proven = has_others or has_replaced or calls.lost_successes > 0
+    if not (is_proven or _is_unlike_scanner(calls, count, min(each.began_s for each in scannable))):
         return
     # After the watch, only the clusters with failures have a sample.
     elsewhere_per_s = 0.0 if calls.is_tcp else _load_elsewhere(world, calls.service, calls.samples)
-    total = calls.total + elsewhere_per_s * max(sample.window_s for sample in calls.samples.values())
+    total = calls.total + elsewhere_per_s * calls.window_s
     if count >= _MIN_SHARE * total:
         yield Harm(
             service=calls.service,
@@ -367,6 +417,7 @@ def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, cal
             share=count / total,
             clusters=tuple(sorted({name for name, _ in blamed})),
             outcomes=frozenset(each.outcome for _, each in blamed),
+            may_be_scanner=not is_proven and calls.window_s <= STALE_AFTER_S,
         )
 
 
@@ -376,17 +427,17 @@ def _new_failures(sample: ChangeSample, each: OutcomeCount) -> float:
     return max(each.new, excess if _is_clear(excess, variance, NOISE_DEVIATIONS) else 0.0)
 
 
-def _may_be_scanner(calls: _Calls, count: float, failures: Sequence[OutcomeCount]) -> bool:
+def _can_scanner_get(each: OutcomeCount) -> bool:
+    is_bad_request = each.outcome == Outcome.REJECTED and each.status < HTTPStatus.INTERNAL_SERVER_ERROR
+    return is_bad_request or each.outcome in (Outcome.DENIED, Outcome.UNROUTED)
+
+
+def _is_unlike_scanner(calls: _Calls, count: float, began_s: float) -> bool:
     """A scanner adds calls, and harm replaces successes. It takes some reports to see which has happened."""
-    is_drawn_by_scans = all(each.outcome in (Outcome.DENIED, Outcome.UNROUTED) for each in failures)
-    if not is_drawn_by_scans or calls.lost_successes or calls.are_replacing(count):
-        return False
-    began_s = min(each.began_s for each in failures)
-    if max(each.window_s for each in calls.samples.values()) - began_s < 2 * SETTLE_S:
+    if calls.are_replacing(count):
         return True
-    if began_s >= SETTLE_S:  # The calls have survived the change so far.
-        return calls.missing_successes < count / 2
-    return calls.are_added(count, _LIKELY)
+    has_lasted = calls.window_s - began_s >= 2 * SETTLE_S
+    return began_s < SETTLE_S and has_lasted and not calls.are_added(count, _LIKELY)
 
 
 def _outages(world: World, plan: RoutingPlan, change: RecentChange) -> Iterator[Harm]:
@@ -475,8 +526,7 @@ def _doubts_about_calls(change: RecentChange, calls: _Calls) -> Iterator[_Doubt]
 
 
 def _can_hide_harm(calls: _Calls, each: _Excess) -> bool:
-    most = each.excess + _SURE * math.sqrt(each.variance)
-    return calls.successes > 0 and most >= max(MIN_CALLS, _HIDDEN_SHARE * calls.successes)
+    return calls.successes > 0 and calls.most_harm(each) >= max(MIN_CALLS, _HIDDEN_SHARE * calls.successes)
 
 
 def _other_doubts(

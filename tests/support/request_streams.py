@@ -23,7 +23,8 @@ from tests.support.gateway_world import Fleet, gateway, route, service_document
 
 WEB, CART = "shop/web", "shop/cart"
 UNKNOWN_HOST = ""
-TCP, TCP_DENIED, SLOW = "tcp", "tcp-denied", "slow"
+TCP, TCP_DENIED, TCP_CUT, SLOW = "tcp", "tcp-denied", "tcp-cut", "slow"
+_TCP_OUTCOMES = {TCP: "", TCP_DENIED: Outcome.DENIED, TCP_CUT: Outcome.CUT}
 _OUTCOMES = {
     ABANDONED: Outcome.ABANDONED,
     301: Outcome.REDIRECTED,
@@ -37,7 +38,7 @@ _OUTCOMES = {
 def calls(rate, status=200, service=WEB, cluster="eu"):
     """Callers that send `rate` requests per second at random times.
 
-    `status` can also be a pair with an `Outcome`, `SLOW` for successes after 3 s, `TCP` or `TCP_DENIED`.
+    `status` can also be a pair with an `Outcome`, `SLOW` for successes after 3 s, or a `TCP` constant.
     """
     return rate, status, service, cluster
 
@@ -45,8 +46,8 @@ def calls(rate, status=200, service=WEB, cluster="eu"):
 def _gateway_load(counts):
     offered, failed, slow, connections = Counter(), Counter(), Counter(), Counter()
     for (service, status), count in counts.items():
-        if status in (TCP, TCP_DENIED):
-            connections[service, "" if status == TCP else Outcome.DENIED] += count
+        if status in _TCP_OUTCOMES:
+            connections[service, _TCP_OUTCOMES[status]] += count
         elif status in (200, SLOW):
             offered[ServiceKey.parse(service)] += count / INTERVAL_S
             slow.update({(service, ms): count for ms in (256, 512, 1024, 2048) if status == SLOW})
@@ -65,7 +66,9 @@ def _gateway_load(counts):
 class Streams:
     """Two services that run in us, and their callers in eu and us."""
 
-    def __init__(self, seed=0, has_incidents=True):
+    def __init__(self, seed=0, has_incidents=True, is_paced=False):
+        """If `is_paced`, the successful calls come at a steady rate."""
+        self._is_paced = is_paced
         self._has_incidents, self.sent = has_incidents, Counter()
         self._random = random.Random(seed)
         self._sites = {name: SimpleNamespace(loads=[]) for name in ("eu", "us")}
@@ -101,6 +104,10 @@ class Streams:
         """Send requests. `opened` gets the time at which each critical incident first appeared."""
         for _ in range(seconds):
             for rate, status, service, cluster in streams:
+                if self._is_paced and status == 200:
+                    due = int(rate * (self.now_s + 1)) - int(rate * self.now_s)
+                    self._pending[cluster][service, status] += due
+                    continue
                 elapsed_s = self._random.expovariate(rate)
                 while elapsed_s < 1:
                     self._pending[cluster][service, status] += 1

@@ -37,21 +37,27 @@ def ruled_out(old: Document | None, new: Document) -> Iterator[Outcome]:
 def _ruled_out_by_rules(
     hosts: Sequence[str], old: Sequence[HttpRoutePart], new: Sequence[HttpRoutePart]
 ) -> Iterator[Outcome]:
-    """Without rules, a host sends every call to its own service."""
+    """Without rules, a host sends every call to its own service.
+
+    A call that follows a redirect is a new call. gtm.incidents.change_verdict checks that those succeed.
+    """
     rules = [*old, *new]
     if any(rule.delegate for rule in rules):
         return
     matches = [match for rule in new for match in rule.match]
     keeps_matches = old and all(rule.match and all(each in matches for each in rule.match) for rule in old)
-    if keeps_matches or any(not rule.match for rule in new):
+    has_redirect = any(rule.redirect for rule in new)
+    if (keeps_matches and not has_redirect) or any(not rule.match for rule in new):
         yield Outcome.UNROUTED
     if len(hosts) == 1 and all(_ends_redirects(new, rule) for rule in new if rule.redirect):
         yield Outcome.REDIRECTED
+        rules = [*old, *(rule for rule in new if not rule.redirect)]
     destinations = [each.destination for rule in rules for each in rule.route]
     names = {(each.host, each.port) for each in destinations} | {(host, None) for host in hosts if not old}
     if len(names) != 1 or not all(rule.route for rule in rules):
         return
-    yield Outcome.DENIED
+    if not has_redirect:
+        yield Outcome.DENIED
     retries = [rule.retries for rule in rules] + ([] if old else [None])
     is_uniform = all(each == retries[0] for each in retries) and not any(each.subset for each in destinations)
     if is_uniform and not any(map(_alters_requests, rules)):

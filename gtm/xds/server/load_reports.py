@@ -86,6 +86,7 @@ _OUTLIERS = {
 
 _LATENCY, _ERRORS = "gtm.attempts.latency", "gtm.attempts.errors"
 _BACKEND_EVENTS = "gtm.backends.events"
+_IDLE_TIMEOUTS, _TCP_PROXY_TAG = "gtm.connections.idle_timeouts", "envoy.tcp_prefix"
 _BOUNDS = [bound - 0.001 for bound in LATENCY_BOUNDS_MS]
 """Envoy truncates to whole milliseconds, so a recorded 4 is above the bound of 4 ms."""
 LATENCY_BUCKETS = {"match": {"prefix": LATENCY_STAT}, "buckets": _BOUNDS}
@@ -157,7 +158,7 @@ class GatewayLoad:
     slow_calls: Mapping[tuple[ServiceName, int], int] = field(default_factory=dict)
     """The calls whose response headers took longer than some milliseconds."""
     connections: Mapping[tuple[ServiceName, str], int] = field(default_factory=dict)
-    """The TCP connections that ended, by `Outcome`, or by '' if they reached an upstream."""
+    """The TCP connections that ended, by `Outcome`, or by '' if a client or an upstream ended them."""
     workers: int = 0
     """Envoy's worker threads, or 0 if its bootstrap does not report them."""
     ejecting_egress_clusters: frozenset[str] = frozenset()
@@ -196,6 +197,7 @@ def render_stats_sink(*, node_id: str, sink_envoy_cluster: str, interval_s: floa
                     _conversion_rule(_LATENCY, prefix=LATENCY_STAT),
                     _conversion_rule(_ERRORS, prefix=ERRORS_STAT),
                     _conversion_rule(_BACKEND_EVENTS, prefix=names.BACKEND_STAT),
+                    _conversion_rule(_IDLE_TIMEOUTS, suffix=".idle_timeout"),
                     _conversion_rule(_LIVE, exact="server.live"),
                     _conversion_rule(_WORKERS, exact="server.concurrency"),
                     *(
@@ -257,6 +259,10 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
     attempts, attempts_s = _read_attempts(export_request, waiting)
     counters = [(_tags(point), point.as_int) for _, point in _data_points(export_request, [_ERRORS])]
     failures = [(tags, failure_status(tags), count) for tags, count in counters if count > 0]
+    idle_timeouts = [
+        (_tags(point).get(_TCP_PROXY_TAG, ""), point.as_int)
+        for _, point in _data_points(export_request, [_IDLE_TIMEOUTS])
+    ]
     return GatewayLoad(
         interval_s=longest_s,
         total_rps_by_service=rates,
@@ -274,7 +280,7 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
             for _, point in _data_points(export_request, [_LATENCY])
             if point.count and list(point.explicit_bounds) == _BOUNDS
         ),
-        connections=read_connections(counters),
+        connections=read_connections(counters, idle_timeouts),
         workers=max((point.as_int for _, point in _data_points(export_request, [_WORKERS])), default=0),
         ejecting_egress_clusters=_read_ejecting_egress_clusters(export_request),
         denied_ports=read_denied_ports(counters),

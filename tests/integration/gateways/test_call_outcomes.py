@@ -10,11 +10,11 @@ import pytest
 
 from gtm.model.change_samples import Outcome
 from tests.integration.gateways.mesh import apply, ask, running_mesh
-from tests.support.envoy import eventually
+from tests.support.envoy import DEADLINE_S, eventually
 from tests.support.failed_calls import report_frequently, skip_without_signals, stall_grpc, stall_http
 from tests.support.gateway_world import route, service_document
 from tests.support.ports import free_port
-from tests.support.tcp_backend import answers
+from tests.support.tcp_backend import answers, dial
 
 pytestmark = pytest.mark.integration
 
@@ -52,17 +52,29 @@ spec:
 """
     for name in ("web", "closed")
 )
+LIMITS = "".join(
+    f"""---
+apiVersion: networking.istio.io/v1
+kind: DestinationRule
+metadata: {{namespace: shop, name: {name}}}
+spec: {{host: {name}, trafficPolicy: {{connectionPool: {{tcp: {{{limit}: 1s}}}}}}}}
+"""
+    for name, limit in (("idle", "idleTimeout"), ("brief", "maxConnectionDuration"))
+)
 
 
 def total(site, field):
-    return sum((Counter(getattr(load, field)) for load in site.loads), Counter())
+    counts = Counter()
+    for load in site.loads:
+        counts.update(getattr(load, field))
+    return +counts
 
 
 async def test_a_gateway_tells_its_own_failures_from_a_callers_cancellation(
     tmp_path, pki, session, monkeypatch
 ):
     report_frequently(monkeypatch)
-    ports = {name: free_port("127.0.61.1") for name in ("open", "closed")}
+    ports = {name: free_port("127.0.61.1") for name in ("open", "closed", "idle", "brief")}
     services = (
         *(service_document(f"shop/{name}", request=None) for name in ("web", "download", "left")),
         service_document("shop/stream", protocol="GRPC", request=None),
@@ -78,7 +90,7 @@ async def test_a_gateway_tells_its_own_failures_from_a_callers_cancellation(
         for name in ("download", "left"):
             await stall_http(eu.backends[f"shop/{name}"][0], stack)
         await stall_grpc(eu.backends["shop/stream"][0], stack, stalls=True)
-        await apply(mesh, ROUTES + DENIALS)
+        await apply(mesh, ROUTES + DENIALS + LIMITS)
         address = f"{eu.address}:{eu.ports['egress']}"
 
         def get(name, path="/"):
@@ -104,12 +116,21 @@ async def test_a_gateway_tells_its_own_failures_from_a_callers_cancellation(
         async with grpc.aio.insecure_channel(address, options=options) as channel:
             for method in ("/Status/Watch", "/Omitted/Watch"):
                 assert await channel.unary_stream(method)(b"").code() != grpc.StatusCode.OK
-        assert [bool(await answers(eu.address, port)) for port in ports.values()] == [True, False]
+        assert await answers(eu.address, ports["open"])
+        assert not await answers(eu.address, ports["closed"])
+        for line in filter(None, [await dial(eu.address, ports[name]) for name in ("idle", "brief")]):
+            stack.push_async_callback(line.close)
+            assert await line.ended(DEADLINE_S)
 
-        await eventually(lambda: total(eu, "connections").total() >= 2, "the connections are reported")
+        connections = {
+            ("shop/open", ""): 1,
+            ("shop/closed", Outcome.DENIED): 1,
+            ("shop/idle", Outcome.CUT): 1,
+            ("shop/brief", Outcome.CUT): 1,
+        }
+        await eventually(lambda: total(eu, "connections") == connections, "the connections are reported")
         await eventually(lambda: total(eu, "failed_responses").total() >= 7, "the failures are reported")
         await eventually(lambda: total(eu, "slow_calls")["shop/web", 512], "the slow call is reported")
-        assert total(eu, "connections") == {("shop/open", ""): 1, ("shop/closed", Outcome.DENIED): 1}
         assert {(each.host_service, each.outcome, each.status) for each in total(eu, "failed_responses")} == {
             ("shop/web", Outcome.REDIRECTED, 301),
             ("shop/web", Outcome.DENIED, 403),

@@ -213,5 +213,6 @@ def test_the_text_of_an_incident_that_waits_for_proof_of_a_recovery_does_not_gro
         signal_reports=world.signal_reports.set("us", Map({CALLS_SHARD: SignalReport(calls=(sample,))})),
     )
     (incident,) = streams.run(30, calls(4, status)).incidents
-    assert incident.next_step.count("gtm rollback") == 1
+    # A policy cannot take a gateway's upstreams away.
+    assert incident.next_step.count("gtm rollback") == (0 if gateway_errors else 1)
     assert incident.summary not in incident.effect

@@ -18,7 +18,17 @@ from gtm.model.recent_changes import ChangeScope, UndoState
 from gtm.model.report import GatewayStatus
 from gtm.model.signals import ABANDONED, RESPONSES_SHARD, ResponseSample, Signal, SignalReport
 from gtm.model.vote import WitnessHeartbeat
-from tests.support.request_streams import CART, SLOW, TCP, TCP_DENIED, UNKNOWN_HOST, WEB, Streams, calls
+from tests.support.request_streams import (
+    CART,
+    SLOW,
+    TCP,
+    TCP_CUT,
+    TCP_DENIED,
+    UNKNOWN_HOST,
+    WEB,
+    Streams,
+    calls,
+)
 from tests.support.tables import rows
 
 POLICY, ROUTE, SERVICE = (
@@ -54,7 +64,7 @@ def outcome(streams, change):
     },
 )
 def test_the_gateways_own_failures_are_named_and_undone_within_30_s(rate, resource, share, status, text):
-    streams = Streams().run(30, calls(rate))
+    streams = Streams(is_paced=True).run(30, calls(rate))
     change = streams.change(resources=(resource,), undo_state=UndoState.WATCHING)
     step = advance(streams.run(30, *mix(rate, share, status)).world, streams.plan, change, streams.changes)
     assert (step.state, text in step.detail) == (UndoState.UNDONE, True)
@@ -199,6 +209,62 @@ def test_a_scanner_that_starts_with_a_change_does_not_break_it(scanner, fields):
     assert Verdict.BROKEN not in verdicts_by_seed([calls(10)], [calls(10), scanner], 40, **fields)
 
 
+def steps_by_seed(after, seconds, quiet_s=0, **options):
+    """Return the first step of each of 20 watches of a service with 10 calls/s, or None."""
+    found = []
+    for seed in range(20):
+        streams = Streams(seed, has_incidents=False, **options).run(60, calls(10))
+        change = streams.change(resources=(ROUTE,), undo_state=UndoState.WATCHING)
+        streams.run(quiet_s, calls(10))
+        worlds = (streams.run(5, *after).world for _ in range(seconds // 5))
+        steps = (advance(world, streams.plan, change, streams.changes) for world in worlds)
+        found.append(next((step.state for step in steps if step), None))
+    return found
+
+
+@pytest.mark.parametrize("is_paced", [False, True])
+@pytest.mark.parametrize(("rate", "quiet_s"), [(1, 0), (3, 0), (1, 15), (2, 45)])
+def test_a_slow_scanner_that_starts_after_a_change_leaves_it_in_effect(rate, quiet_s, is_paced):
+    steps = steps_by_seed([calls(10), calls(rate, 404)], 120, quiet_s, is_paced=is_paced)
+    assert set(steps) == {UndoState.UNKNOWN}
+
+
+@rows(
+    ("share", "status", "is_paced"),
+    {
+        "steady callers lose few successes": (0.08, 403, True),
+        "random callers lose many": (0.5, 403, False),
+        "no scanner gets the status": (0.08, 503, False),
+    },
+)
+def test_failures_that_are_no_scanners_are_undone_within_30_s(share, status, is_paced):
+    assert set(steps_by_seed(mix(10, share, status), 30, is_paced=is_paced)) == {UndoState.UNDONE}
+
+
+def test_a_limit_that_cuts_tcp_sessions_is_critical_and_undone_within_30_s():
+    streams = Streams().run(60, calls(10, TCP))
+    change = streams.change(resources=(f"DestinationRule/{WEB}",), undo_state=UndoState.WATCHING)
+    step = advance(streams.run(20, calls(10, TCP_CUT)).world, streams.plan, change, streams.changes)
+    assert (step.state, "closed by the gateways" in step.detail) == (UndoState.UNDONE, True)
+    assert [each.next_step for each in streams.incidents] == ["Undo it with `gtm rollback 1`."]
+
+
+def test_a_policy_that_denies_clients_and_a_busier_scanner_is_broken():
+    streams = Streams(is_paced=True).run(60, calls(10), calls(2, (404, Outcome.BACKEND)))
+    change = streams.change()
+    judgement = streams.run(30, calls(9), calls(3, 403)).judge(change)
+    assert (judgement.verdict, judgement.may_be_scanner) == (Verdict.BROKEN, False)
+
+
+def test_steady_successes_show_that_a_scanners_failures_hide_no_harm():
+    usual, verdicts = (calls(10), calls(2, (404, Outcome.BACKEND))), []
+    for seed in range(20):
+        streams = Streams(seed, has_incidents=False, is_paced=True).run(120, *usual)
+        change = streams.change(resources=(ROUTE,), scope=KEEPS_ROUTES)
+        verdicts.append(streams.run(120, *usual).judge(change).verdict)
+    assert verdicts.count(Verdict.PASSED) >= 18
+
+
 @pytest.mark.parametrize("status", [403, 404, 503])
 def test_5_percent_are_named_within_30_s_once_ten_calls_have_failed(status):
     """Of callers at random times, fewer than ten fail within 30 s in one run of 14."""
@@ -240,6 +306,27 @@ def test_an_incident_advises_only_a_rollback_that_can_end_a_backends_errors(befo
     for seconds in (5, 150):  # The second is after the watch.
         (incident,) = named(streams.run(seconds, *mix(10, 0.3, 500)))
         assert ("`gtm rollback 1`" in incident.next_step) is is_named
+
+
+@rows(
+    ("healthy_s", "is_watched", "scope", "is_named"),
+    {
+        "the outage follows the change": (0, True, ChangeScope(), True),
+        "it begins a minute later": (60, True, ChangeScope(), False),
+        "it begins after the watch": (200, True, ChangeScope(), False),
+        "it follows an unmeasured change": (0, False, ChangeScope(), True),
+        "it begins a minute after that": (60, False, ChangeScope(), False),
+        "the change cannot cause it": (0, True, ChangeScope(ruled_out=((ROUTE, ("backend",)),)), False),
+    },
+)
+def test_the_advice_names_a_change_only_if_the_errors_begin_with_it(healthy_s, is_watched, scope, is_named):
+    streams = Streams().run(60 if is_watched else 5, calls(10))
+    streams.change(resources=(ROUTE,), scope=scope)
+    streams.run(healthy_s, calls(10))
+    signals = Map({ServiceKey.parse(WEB): Map({"us": Signal(attempts=600, errors=300, window_s=60.0)})})
+    streams.run(5, *mix(10, 0.5, 500)).edit_world = lambda world: world.evolve(signals=signals)
+    (incident,) = named(streams.run(10, *mix(10, 0.5, 500)))
+    assert ("`gtm rollback 1`" in incident.next_step) is is_named
 
 
 def test_a_shutdown_of_some_callers_excuses_no_later_change():

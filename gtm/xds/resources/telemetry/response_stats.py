@@ -119,9 +119,18 @@ def read_slow_calls(
     return +slow
 
 
-def read_connections(counters: Iterable[tuple[Mapping[str, str], int]]) -> Counter[tuple[ServiceName, str]]:
-    """Count the TCP connections that have ended, by service and `Outcome`. A success has the outcome ''."""
+def read_connections(
+    counters: Iterable[tuple[Mapping[str, str], int]], idle_timeouts: Iterable[tuple[str, int]]
+) -> Counter[tuple[ServiceName, str]]:
+    """Count the TCP connections that have ended, by service and `Outcome`. A success has the outcome ''.
+
+    An idle timeout sets no flag, and Envoy 1.37 cannot log why it closed a connection. So `idle_timeouts`
+    has each proxy's own counter. It can come one report before the log, which makes the successes negative.
+    """
     connections = Counter[tuple[ServiceName, str]]()
+    for stat_prefix, count in idle_timeouts:
+        service = _own_service(names.virtual_host_service(stat_prefix))
+        connections.update({(service, Outcome.CUT): count, (service, ""): -count})
     for tags, count in counters:
         if count > 0 and SERVICE_TAG in tags:
             flags = set(tags.get(FLAGS_TAG, "").split(","))
@@ -131,9 +140,11 @@ def read_connections(counters: Iterable[tuple[Mapping[str, str], int]]) -> Count
                 connections[service, Outcome.DENIED] += count
             elif flags & {"UH", "UO", "URX", "NR"}:
                 connections[service, Outcome.UNDELIVERED] += count
+            elif "DT" in flags:
+                connections[service, Outcome.CUT] += count
             elif tags.get(CLUSTER_TAG, "") not in NO_VALUE:
                 connections[service, ""] += count
-    return Counter({key: count for key, count in connections.items() if key[0]})
+    return Counter({key: count for key, count in connections.items() if key[0] and count})
 
 
 def _own_service(service: ServiceKey | None) -> str:

@@ -40,7 +40,17 @@ def web(*hosts, **spec):
         "a request header": (None, routes(rule(headers={"request": {"remove": ["cookie"]}})), {"backend"}),
         "another service": (None, routes(rule(host="cart")), {"denied", "backend"}),
         "a direct response": (None, routes(rule(directResponse={"status": 403})), {"denied", "backend"}),
-        "a redirect": (None, routes(rule("/a", redirect={"uri": "/b"}), rule()), {"denied", "backend"}),
+        "a redirect": (None, routes(rule("/a", redirect={"uri": "/b"}), rule()), {"denied"}),
+        "a redirect is removed": (
+            routes(rule("/a", redirect={"uri": "/b"}), rule()),
+            routes(rule()),
+            {"denied", "backend"},
+        ),
+        "a redirect may lead to no route": (
+            routes(rule("/a")),
+            routes(rule("/a/old", redirect={"uri": "/b"}), rule("/a")),
+            {"unrouted", "denied"},
+        ),
         "a loop": (None, routes(rule("/a", redirect={"uri": "/a/b"}), rule()), ALL - {"unrouted"}),
         "another host": (routes(rule()), routes(rule(), hosts=["cart"]), ALL),
         "a quota": (
