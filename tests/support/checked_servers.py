@@ -102,12 +102,15 @@ class Site:
         try:
             yield self
         finally:
-            # A server that closes between accepting a connection and serving it would leak the connection.
-            if self.server.is_serving():
-                asyncio.get_running_loop().remove_reader(self.server.sockets[0].fileno())
-            await until(lambda: not _accepting())
-            self.server.close()
+            await self.stop()
             await until(lambda: self._open_connections == 0)
+
+    async def stop(self):
+        """A server that closes between accepting a connection and serving it would leak the connection."""
+        if self.server.is_serving():
+            asyncio.get_running_loop().remove_reader(self.server.sockets[0].fileno())
+        await until(lambda: not _accepting())
+        self.server.close()
 
 
 def _accepting():

@@ -41,6 +41,7 @@ from tests.integration.manager.stage import addresses, running, stage_in, starte
 from tests.support.etcd import EtcdCluster
 from tests.support.ingress_records import balancer, ingress_report
 from tests.support.ports import free_port
+from tests.support.stream_server import StreamServer
 from tests.support.waiting import until, until_answered
 from tests.unit.manager.outputs import test_overlay as overlays
 
@@ -119,9 +120,10 @@ async def agent(stage, site_nodes):
 
 
 async def listen(stack, address, port):
-    server = await asyncio.start_server(lambda _, writer: writer.close(), address, port)
-    stack.callback(server.close)
-    return server
+    async def hang_up(_reader, _writer):
+        return
+
+    return await stack.enter_async_context(StreamServer(hang_up, address, port))
 
 
 async def answers(stage, node, **expected):
@@ -167,8 +169,8 @@ async def test_the_survivor_follows_its_own_cluster(tmp_path):
             await answers(stage, declared, primary={EU}, spray={EU, US})
 
         # eu loses its power. The surviving member and the agent restart, so the agent can read nothing.
-        eu.close()
-        us.close()
+        await eu.close()
+        await us.close()
         await etcd.members[1].kill()
         await etcd.members[1].launch()
         write_services(stage, f"{NEW}:{port}", extra=["added"])

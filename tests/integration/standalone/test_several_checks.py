@@ -152,7 +152,7 @@ async def test_the_example_of_the_migration_guide(tmp_path):
         await stack.enter_async_context(up.running("--secrets-dir", str(secrets)))
         await until(lambda: all(admin.requests for admin in admins))
         await until_benelux_gets("127.0.43.2")
-        databases[12].server.close()
+        await databases[12].stop()
         await until_benelux_gets("127.0.43.1")
         explained = await up.gtm("explain", "shop/www", environment={"COLUMNS": "900"})
         assert "check db: connect refused" in explained.out
