@@ -38,6 +38,8 @@ from tests.support.waiting import until_answered
 CLUSTERS = ("eu", "us", "ap")
 ZONE = "example.test"
 DEADLINE_S = 90.0
+_QUERIES_AT_ONCE = 10
+"""One query after another takes minutes while many cases keep the event loop busy."""
 FAST_WITNESS = {
     "probe": {"interval": "1s", "timeout": "900ms", "fall": 4, "rise": 1},
     "lease": "10s",
@@ -112,8 +114,11 @@ class Fleet:
     async def answers(self, host: str, queries: int = 1) -> Counter[LoadBalancer | str]:
         """Count the load balancers in the DNS answers. An empty answer counts as its response code."""
         counts: Counter[LoadBalancer | str] = Counter()
-        for _ in range(queries):
-            response = await self._query(host)
+        responses = []
+        for sent in range(0, queries, _QUERIES_AT_ONCE):
+            batch = range(min(_QUERIES_AT_ONCE, queries - sent))
+            responses += await asyncio.gather(*(self._query(host) for _ in batch))
+        for response in responses:
             addresses = [record.to_text() for records in response.answer for record in records]
             counts.update(self._load_balancers.get(address, address) for address in addresses)
             if not addresses:

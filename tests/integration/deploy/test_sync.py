@@ -9,7 +9,7 @@ import pytest
 import yaml
 
 from gtm.api.client import ApiClient
-from tests.integration.manager.stage import open_stage, running
+from tests.integration.manager.stage import HOST, open_stage, running
 from tests.support.command import Command, interrupt
 from tests.support.envoy import eventually
 from tests.support.kubernetes import ControlPlane, needs
@@ -75,6 +75,7 @@ async def test_objects_become_documents_and_learn_what_became_of_them(
 
             await eventually(changed, "the change is followed, and judged")
             claimed = service("web", port=81)
+            claimed["spec"]["hosts"] = [HOST]  # Without the zone's only host, gtm would hold the edit.
             claimed["metadata"]["annotations"] = {"gtm.internal/adopt": "true"}
             await plane.apply(claimed)
 
