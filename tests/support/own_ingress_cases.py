@@ -163,7 +163,8 @@ async def a_replacement_address_that_never_responds_fails_over(fleet):
 
 @case()
 async def a_neighbour_without_tls_does_not_break_an_https_health_check(fleet):
-    check = HEALTH_CHECK | {"protocol": "HTTPS", "tls": {"insecureSkipVerify": True}}
+    # The load balancers share the tests' event loop, so a handshake can take seconds.
+    check = HEALTH_CHECK | {"protocol": "HTTPS", "tls": {"insecureSkipVerify": True}, "timeout": "30s"}
     async with App(fleet) as app, App(fleet, "neighbour") as neighbour:
         eu, _ = await app.deploy(ports=[HTTP, HTTPS], tls=True, healthCheck=check)
         await app.until_requested(eu)
