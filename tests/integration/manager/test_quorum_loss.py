@@ -18,14 +18,21 @@ from gtm.store.etcd.member_health import MemberMonitor
 from gtm.store.etcd.store import EtcdClientConfig, EtcdStore
 from gtm.store.protocol import Put
 from tests.integration.manager.stage import running, stage_in
-from tests.support.checked_servers import Site
+from tests.support.checked_servers import OK
 from tests.support.etcd import EtcdCluster
 from tests.support.ports import free_port
+from tests.support.stream_server import StreamServer
 from tests.support.waiting import until, until_answered
 from tests.support.webhooks import Receiver, destination
 from tests.unit.incidents.test_compute import printed
 
 pytestmark = pytest.mark.integration
+
+
+async def respond(reader, writer):
+    """Respond to anything, because a gateway's probe tries TLS before it uses plaintext."""
+    await reader.read(65536)
+    writer.write(OK)
 
 
 def two_sites(eu, us):
@@ -70,7 +77,7 @@ async def status_with(stage, node, *texts):
 async def test_a_survivor_reports_the_lost_site_and_the_way_out(tmp_path):
     async with AsyncExitStack() as stack:
         ops = await stack.enter_async_context(Receiver().running())
-        eu, us = [await stack.enter_async_context(Site().running()) for _ in range(2)]
+        eu, us = [await stack.enter_async_context(StreamServer(respond)) for _ in range(2)]
         etcd = await stack.enter_async_context(EtcdCluster(3))
         stage = await stack.enter_async_context(stage_in(tmp_path, etcd, keys.DEFAULT_PREFIX))
         await stage.store.commit([], two_sites(eu, us))
@@ -82,7 +89,7 @@ async def test_a_survivor_reports_the_lost_site_and_the_way_out(tmp_path):
             await etcd.members[0].kill()
             await status_with(stage, node, "etcd member m0 is unreachable", "etcd ok")
             await etcd.members[1].kill()
-            await eu.stop()
+            await eu.close()
 
         async with running(node):  # It has never led an election.
             status = await status_with(
