@@ -2,6 +2,7 @@
 """`gtm sync`: a real API server on one side, a manager with its etcd on the other."""
 
 import json
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -31,6 +32,17 @@ def service(name: str, port: int = 80, **routing: object) -> dict[str, Any]:
     }
 
 
+async def condition_of(plane: ControlPlane, name: str) -> tuple[str, str]:
+    found = json.loads(await plane.kubectl("get", "gsvc", name, "--namespace=shop", "-o", "json"))
+    conditions = found.get("status", {}).get("conditions", [{}])
+    return conditions[0].get("status", ""), conditions[0].get("reason", "")
+
+
+async def stored_ports(managers: ApiClient, name: str) -> list[int]:
+    found = await managers.get("documents", kind="GlobalService", namespace="shop", name=name)
+    return [port["port"] for each in found for port in each["spec"]["ports"]]
+
+
 async def test_objects_become_documents_and_learn_what_became_of_them(
     plane: ControlPlane, tmp_path: Path
 ) -> None:
@@ -44,16 +56,9 @@ async def test_objects_become_documents_and_learn_what_became_of_them(
         words = ("sync", "--source", "eu", "--kubeconfig", str(plane.kubeconfig()))
         process = await Command(tmp_path, **environment).start(*words)
 
-        async def told(name: str) -> tuple[str, str]:
-            found = json.loads(await plane.kubectl("get", "gsvc", name, "--namespace=shop", "-o", "json"))
-            conditions = found.get("status", {}).get("conditions", [{}])
-            return conditions[0].get("status", ""), conditions[0].get("reason", "")
-
+        told = partial(condition_of, plane)
         async with ApiClient([node.api], operator) as managers:
-
-            async def ports(name: str) -> list[int]:
-                found = await managers.get("documents", kind="GlobalService", namespace="shop", name=name)
-                return [port["port"] for each in found for port in each["spec"]["ports"]]
+            ports = partial(stored_ports, managers)
 
             async def followed() -> bool:
                 return await told("cart") == ("True", "Accepted") and await told("web") == (

@@ -62,6 +62,34 @@ async def never_respond(reader, _writer):
     await reader.read()
 
 
+async def until_decided(mesh, feed, plan, changes):
+    """Wait for each change's expected verdict, and return the status that each failing service gives."""
+    verdicts, statuses, causes = {}, {}, {name: Counter() for name in changes}
+    bare_world = mesh.fleet.world()
+
+    async def are_all_decided():
+        await asyncio.sleep(0.5)
+        world = feed.add_to(bare_world)
+        for name, change in changes.items():
+            if verdicts.get(name) is not Verdict.PASSED:
+                found = judge(world, plan, change)
+                verdicts[name] = found.verdict
+                causes[name][found.cause] += 1
+        statuses.update({name: samples["eu"].status for name, samples in failing_callers(world).items()})
+        is_outage = {name for name, by in failing_callers(world).items() if by["eu"].window_s > 14}
+        return len(is_outage) == len(STATUSES) and verdicts == {
+            **dict.fromkeys(STATUSES, Verdict.BROKEN),
+            "harmless": Verdict.PASSED,
+        }
+
+    try:
+        await eventually(are_all_decided, "every change has its verdict")
+    except AssertionError as error:
+        error.add_note(f"found: {verdicts} {statuses} {causes}")
+        raise
+    return statuses
+
+
 async def test_each_bad_change_opens_an_incident_that_names_it(tmp_path, pki, session):
     """It runs in real time. With faster reports, a short stall would look like callers who left."""
     names = (*STATUSES, "harmless")
@@ -101,29 +129,8 @@ async def test_each_bad_change_opens_an_incident_that_names_it(tmp_path, pki, se
         await stack.enter_async_context(StreamServer(never_respond, hanging.address, hanging.port))
         mesh.publish(services=tuple(each for each in services if each.service.name != "deleted"))
         await apply(mesh, AFTER)
-        verdicts, statuses, causes = {}, {}, {name: Counter() for name in names}
-        bare_world, plan = mesh.fleet.world(), mesh.fleet.plan()
-
-        async def are_all_decided():
-            await asyncio.sleep(0.5)
-            world = feed.add_to(bare_world)
-            for name, change in changes.items():
-                if verdicts.get(name) is not Verdict.PASSED:
-                    found = judge(world, plan, change)
-                    verdicts[name] = found.verdict
-                    causes[name][found.cause] += 1
-            statuses.update({name: samples["eu"].status for name, samples in failing_callers(world).items()})
-            is_outage = {name for name, by in failing_callers(world).items() if by["eu"].window_s > 14}
-            return len(is_outage) == len(STATUSES) and verdicts == {
-                **dict.fromkeys(STATUSES, Verdict.BROKEN),
-                "harmless": Verdict.PASSED,
-            }
-
-        try:
-            await eventually(are_all_decided, "every change has its verdict")
-        except AssertionError as error:
-            error.add_note(f"found: {verdicts} {statuses} {causes}")
-            raise
+        plan = mesh.fleet.plan()
+        statuses = await until_decided(mesh, feed, plan, changes)
         assert statuses == {f"shop/{name}": status for name, status in STATUSES.items()}
         facts = LocalProcessHealth(recent_changes=list(changes.values()))
         incidents = compute_incidents(feed.add_to(mesh.fleet.world()), mesh.fleet.plan(), facts)
