@@ -26,12 +26,21 @@ const requestJson = async (path, options) => (await open(path, options)).json();
 const postOptions = (body) => ({ method: "POST", body: JSON.stringify(body), headers: { "Content-Type": "application/json" } });
 
 // Without a timeout, one lost response would stop all later refreshes.
-export const get = (path) => requestJson(path, { signal: AbortSignal.timeout(60000) });
-export const post = (path, body) => requestJson(path, postOptions(body));
-export const remove = (path, body) => requestJson(path, { ...postOptions(body), method: "DELETE" });
+function limited(signal) {
+  const stopper = new AbortController();
+  for (const cause of [AbortSignal.timeout(60000), signal].filter(Boolean)) {
+    if (cause.aborted) stopper.abort(cause.reason);
+    cause.addEventListener("abort", () => stopper.abort(cause.reason), { signal: stopper.signal });
+  }
+  return stopper.signal;
+}
 
-export async function serviceNames() {
-  const documents = await get("documents?kind=GlobalService&implied=true");
+export const get = (path, signal) => requestJson(path, { signal: limited(signal) });
+export const post = (path, body, signal) => requestJson(path, { ...postOptions(body), signal: limited(signal) });
+export const remove = (path, body, signal) => requestJson(path, { ...postOptions(body), method: "DELETE", signal: limited(signal) });
+
+async function serviceNames(signal) {
+  const documents = await get("documents?kind=GlobalService&implied=true", signal);
   return documents.map(({ metadata }) => `${metadata.namespace}/${metadata.name}`);
 }
 
@@ -44,10 +53,10 @@ let responseCache = new Map();
 // Replace the map, so that a request in flight stores its outdated response in the old one.
 export const forget = () => { responseCache = new Map(); };
 
-async function cached(path, body, send) {
+async function cached(path, body, send, signal) {
   const [cache, key, began] = [responseCache, JSON.stringify([path, body]), Date.now()];
   if (began < cache.get(key)?.until) return cache.get(key);
-  const response = await (body ? { post, remove }[send](path, body) : get(path));
+  const response = await (body ? { post, remove }[send](path, body, signal) : get(path, signal));
   if (cache.size >= MAX_CACHED) cache.clear();
   const rest = REST * (Date.now() - began);
   cache.set(key, { response, began, until: Date.now() + (body ? rest : Math.min(rest, LONGEST_CACHED_MS)) });
@@ -55,13 +64,19 @@ async function cached(path, body, send) {
 }
 
 // The API for one load of a view. `oldest` is the time at which its oldest response was requested.
-// `status` returns that load's one status response.
-export function reader() {
-  const self = { get, post, members, serviceNames, REST, oldest: Date.now() };
+// `status` returns that load's one status response. The end of the visit cancels all its requests.
+export function reader({ signal, kept }) {
+  const self = {
+    kept, REST, oldest: Date.now(),
+    get: (path) => get(path, signal),
+    post: (path, body) => post(path, body, signal),
+    members: (path, body, onProgress) => members(path, body, onProgress, signal),
+    serviceNames: () => serviceNames(signal),
+  };
   let status;
-  self.status = () => (status ??= get("status"));
+  self.status = () => (status ??= self.get("status"));
   self.seldom = async (path, body, send = "post") => {
-    const { response, began } = await cached(path, body, send);
+    const { response, began } = await cached(path, body, send, signal);
     self.oldest = Math.min(self.oldest, began);
     return response;
   };
@@ -70,8 +85,8 @@ export function reader() {
 
 // Read a JSON object that is streamed one member per line, possibly over minutes. `onProgress` receives the members so far
 // and the total count, and returns false to stop reading.
-export async function members(path, body, onProgress) {
-  const response = await open(path, postOptions(body));
+async function members(path, body, onProgress, signal) {
+  const response = await open(path, { ...postOptions(body), signal });
   const count = Number(response.headers.get("X-Total-Count"));
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let text = "";

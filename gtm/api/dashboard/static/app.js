@@ -1,8 +1,8 @@
 // SPDX-License-Identifier: Apache-2.0
-// The page shell: login session, view routing and live updates.
+// The page shell: view routing and live updates.
 
 import * as api from "/dashboard/api.js";
-import { h, prose, render } from "/dashboard/dom.js";
+import { h, render } from "/dashboard/dom.js";
 import * as checks from "/dashboard/checks.js";
 import * as decisions from "/dashboard/decisions.js";
 import * as dns from "/dashboard/dns.js";
@@ -11,28 +11,30 @@ import * as drills from "/dashboard/drills.js";
 import * as gateways from "/dashboard/gateways.js";
 import * as graph from "/dashboard/graph.js";
 import { headline } from "/dashboard/incidents.js";
+import * as login from "/dashboard/login.js";
 import * as map from "/dashboard/map.js";
 import * as recovery from "/dashboard/recovery.js";
 import * as rollouts from "/dashboard/rollouts.js";
 import * as services from "/dashboard/services.js";
-import * as savedToken from "/dashboard/token.js";
+import { NotFound, enter } from "/dashboard/visit.js";
 import { clock, duration, isDnsOnly, missedPeers, nodeName } from "/dashboard/words.js";
 import * as whatif from "/dashboard/whatif.js";
 import * as world from "/dashboard/world.js";
 
+// Each view has a title, a module, and the numbers of path segments that may follow its name.
 const VIEWS = {
   world: ["Overview", world],
-  services: ["Services", services],
-  map: ["Map", map],
+  services: ["Services", services, [0, 2]],
+  map: ["Map", map, [0, 2]],
   graph: ["Graph", graph],
   checks: ["Checks", checks],
   dns: ["DNS", dns],
   gateways: ["Gateways", gateways],
   decisions: ["Decisions", decisions],
   whatif: ["What if", whatif],
-  drain: ["Drain", drain],
-  rollouts: ["Rollouts", rollouts],
-  drills: ["Drills", drills],
+  drain: ["Drain", drain, [0, 1]],
+  rollouts: ["Rollouts", rollouts, [0, 1, 2]],
+  drills: ["Drills", drills, [0, 1]],
   recovery: ["Recovery", recovery],
 };
 const MAX_ENTRIES = 500;
@@ -43,49 +45,69 @@ const SILENT_MS = 9000;
 const DEAD_MS = 30000;
 // Data is refreshed every few seconds and cached for up to 5 s, so older data means trouble.
 const STALE_S = 15;
-const LOGGED_OUT = "You are logged out: the token expired, or you logged out in another tab.";
 const away = () => `This manager is unreachable. Showing data from ${clock(dataTime() / 1000)}.`;
 
-// `loaded` holds the data of one page only, so that no view shows what an earlier visit or another service left behind.
-const state = { session: null, token: "", status: null, loaded: null, choices: {}, entries: [], live: false, fault: "", looked: Date.now() };
-const shown = () => (state.loaded?.hash === location.hash ? state.loaded : null);
+const { user } = login;
+// What all views share. Each view's own state is in `visit`, which is null while nobody is logged in.
+const state = { status: null, ready: false, entries: [], live: false, fault: "", looked: Date.now() };
+let visit = null;
 // The time of the oldest data on the page. A manager that has lost etcd serves a state that is itself old.
-const dataTime = () => Math.min(state.looked, shown()?.at ?? Infinity) - 1000 * (state.status?.state_age_s ?? 0);
-const mayAct = () => state.session.role !== "viewer";
+const dataTime = () => Math.min(state.looked, visit.loaded?.at ?? Infinity) - 1000 * (state.status?.state_age_s ?? 0);
+const mayAct = () => user.session.role !== "viewer";
 const isOffered = (view) => (view === "drain" ? mayAct() : view !== "gateways" || !state.status || !isDnsOnly(state.status));
 const $ = (id) => document.getElementById(id);
 let stop = () => {};
 let lastEventAt = 0;
 let nextPoll = 0;
-let latestLoginId = 0;
 let current = null; // the navigation link of the current view
 
-function currentRoute() {
-  const [name, ...path] = location.hash.replace(/^#\/?/, "").split("/").map(decodeURIComponent);
-  return VIEWS[name] ? { name, path } : { name: "world", path: [] };
+const notFound = (text) => [h("h1", { tabindex: "-1" }, "Not found"), h("p", {}, text, " ", h("a", { href: "#/world" }, "Go to the Overview."))];
+const NO_VIEW = ["Not found", { view: () => notFound("The dashboard has no page at this address.") }];
+
+function viewOf({ name, path }) {
+  const [title, module, lengths = [0]] = Object.hasOwn(VIEWS, name) ? VIEWS[name] : NO_VIEW;
+  return lengths.includes(path.length) ? [title, module] : NO_VIEW;
+}
+
+// The functions that a view gets. They do nothing once their visit has ended.
+function controls(own) {
+  const choose = (changes) => {
+    if (own !== visit) return;
+    own.choice = { ...own.choice, ...changes };
+    draw();
+    refresh("text" in changes); // while the user types, the refresh can wait for the request in flight
+  };
+  // Send one action at a time. The API validates it, and the view shows the error message. The result is the response, or null.
+  const act = async (path, body, send = "post") => {
+    if (own !== visit || own.busy) return null;
+    own.busy = true;
+    draw();
+    const [response, refused] = await api[send](path, body).then((value) => [value, missedPeers(value)], (error) => [null, error.message]);
+    own.busy = false;
+    api.forget();
+    choose({ refused });
+    return own === visit ? response : null;
+  };
+  return { choose, act };
 }
 
 function draw() {
-  if (!state.session) return;
-  const { name, path } = currentRoute();
+  if (!visit) return;
+  const { name, path, key, choice, kept, busy, loaded, error } = visit;
   const focused = document.activeElement;
-  const [title, { view }] = VIEWS[name];
+  const [title, { view }] = viewOf(visit);
   render($("header"), frame(name));
   const link = $("header").querySelector("[aria-current]");
   if (link !== current) link?.scrollIntoView({ block: "nearest", inline: "center" });
   current = link;
   if (state.status) {
-    // While the user types, the refresh can wait for the request in flight.
-    const choose = (changes) => { state.choices[name] = { ...state.choices[name], ...changes }; draw(); refresh("text" in changes); };
     const width = Math.min(1170, Math.max(300, $("main").clientWidth - 58));
-    const { status, entries, choices, ready } = state;
-    // The API validates user actions, and the view shows its error message.
-    const act = (path, body, send = "post") => api[send](path, body).then(
-      (response) => { api.forget(); choose({ refused: missedPeers(response) }); return true; },
-      (error) => { choose({ refused: error.message }); return false; });
-    render($("main"), state.fault && h("p", { class: "alarm", role: "alert" }, state.fault),
-      !status.etcd_connected && name !== "world" && h("p", { class: "alarm held" }, `etcd is unreachable, so the health on this page is ${duration(status.state_age_s)} old. `, h("a", { href: "#/world" }, "See the current checks and the next step.")),
-      view({ status, entries, ready, path, data: shown()?.data, choice: choices[name] ?? {}, choose, act, mayAct: mayAct(), width, stale: Boolean(state.fault) || Date.now() - dataTime() > 1000 * STALE_S }));
+    const { status, entries, ready } = state;
+    render($("main"), h("div", { class: "alarms" }, state.fault !== "" && h("p", { class: "alarm", role: "alert" }, state.fault),
+      !status.etcd_connected && name !== "world" && h("p", { class: "alarm held" }, `etcd is unreachable, so the health on this page is ${duration(status.state_age_s)} old. `, h("a", { href: "#/world" }, "See the current checks and the next step."))),
+      // The key replaces the elements of an earlier visit, and with them all text that the user typed.
+      h("div", { class: "view", "data-key": key }, [error instanceof NotFound ? notFound(error.message)
+        : view({ status, entries, ready, path, data: loaded?.data, choice, kept, busy, ...controls(visit), mayAct: mayAct(), width, stale: Boolean(state.fault) || Date.now() - dataTime() > 1000 * STALE_S })].flat(Infinity).filter(Boolean)));
     // If rendering removed the focused element, move the focus to the heading, which describes the new content.
     if (!focused.isConnected) $("main").querySelector("h1")?.focus({ preventScroll: true });
     const count = status.incidents.length;
@@ -104,8 +126,8 @@ function freshness() {
 const frame = (selected) =>
   h("div", { class: "bar" }, h("a", { class: "brand", href: "#/world" }, h("img", { src: "/dashboard/icon.svg", alt: "" }), "gtm"),
     h("nav", { "aria-label": "Views" }, h("ul", {}, Object.entries(VIEWS).filter(([name]) => isOffered(name)).map(([name, [title]]) => h("li", {}, h("a", { href: `#/${name}`, "aria-current": name === selected && "page" }, title))))),
-    h("div", { class: "who" }, freshness(), h("span", {}, state.session.name),
-      state.token && h("button", { class: "plain", type: "button", onclick: leave }, "Log out")));
+    h("div", { class: "who" }, freshness(), h("span", {}, user.session.name),
+      user.token && h("button", { class: "plain", type: "button", onclick: login.logOut }, "Log out")));
 
 // Announce the text to screen readers, but only when it changes.
 function say(text) {
@@ -118,7 +140,7 @@ let latestRequestId = 0;
 // Send one rate-limited request at a time, and merge calls made meanwhile into one follow-up. With `patient` false,
 // the request is sent at once and the earlier response is discarded.
 function refresh(patient = true) {
-  if (!state.session) return null;
+  if (!visit) return null;
   if (running && patient) { again = true; return running; }
   const requestId = ++latestRequestId;
   running = loadView(requestId).finally(() => setTimeout(() => {
@@ -129,24 +151,28 @@ function refresh(patient = true) {
   return running;
 }
 
-async function look(reader = api.reader()) {
+async function look(reader = api.reader(visit)) {
   const looked = Date.now();
-  Object.assign(state, { status: await reader.status(), looked });
+  const status = await reader.status();
+  if (visit && looked >= state.looked) Object.assign(state, { status, looked });
+  draw();
 }
 
 async function loadView(requestId) {
-  const { name, path } = currentRoute();
-  const [load, reader, { hash }] = [VIEWS[name][1].load, api.reader(), location];
+  const own = visit;
+  const [{ load }, reader] = [viewOf(own)[1], api.reader(own)];
+  const isOutdated = () => own !== visit || requestId !== latestRequestId;
   const began = Date.now();
   try {
-    const [data] = await Promise.all([load?.(reader, path, state.choices[name] ?? {}, draw), look(reader)]);
-    if (requestId !== latestRequestId) return null;
+    const [data] = await Promise.all([load?.(reader, own.path, own.choice, draw), look(reader)]);
+    if (isOutdated()) return null;
     state.fault = "";
-    state.loaded = { hash, data, at: reader.oldest };
+    Object.assign(own, { loaded: { data, at: reader.oldest }, error: null });
   } catch (error) {
-    if (requestId !== latestRequestId) return null;
-    if (error.status === 401) return reject(state.token, LOGGED_OUT);
-    state.fault = error.status ? error.message : away();
+    if (isOutdated()) return null;
+    if (error.status === 401) return login.expire();
+    own.error = error;
+    state.fault = error instanceof NotFound ? "" : error.status ? error.message : away();
   }
   nextPoll = Date.now() + Math.max(POLL_MS, 4 * (Date.now() - began)); // a slow manager is asked less often
   return draw();
@@ -162,20 +188,25 @@ async function log() {
 }
 
 function listen() {
-  if (!state.session) return;
-  render($("header"), frame(currentRoute().name));
+  if (!visit) return;
+  render($("header"), frame(visit.name));
   if (Date.now() - lastEventAt < SILENT_MS) {
     // Signals and votes change without changing the plan.
     if (!running && !document.hidden && Date.now() > nextPoll) refresh();
     return;
   }
   Object.assign(state, { live: false, fault: away() });
-  if (Date.now() - lastEventAt > DEAD_MS) begin(state.session);
+  if (Date.now() - lastEventAt > DEAD_MS) begin();
   draw();
 }
 
-function begin(session) {
-  state.session = session;
+function navigate() {
+  visit?.leave();
+  visit = enter(location.hash);
+}
+
+function begin() {
+  if (visit?.hash !== location.hash) navigate();
   lastEventAt = Date.now();
   let plan = "";
   let last = 0;
@@ -187,7 +218,7 @@ function begin(session) {
       state.live = true;
       if (event.digests.plan === plan && now - last <= 4000) return;
       [plan, last] = [event.digests.plan, now];
-      if (running) look().then(draw, () => {});
+      if (running) look().catch(() => {});
       refresh();
     },
     onEntry: (entry) => {
@@ -200,93 +231,28 @@ function begin(session) {
       state.live = live;
       if (live) log(); else refresh(); // the refresh shows whether the manager responds at all
       draw();
-      if (closed) setTimeout(() => state.session && start(), 2000);
+      if (closed) setTimeout(() => visit && login.start(), 2000);
     },
   });
   refresh(false);
 }
 
-function showLogin(fault = "") {
+// Drop everything that the page has shown.
+function end() {
   stop();
-  api.useToken(null);
-  latestRequestId++;
-  latestLoginId++;
-  Object.assign(state, { session: null, token: "", status: null, loaded: null, choices: {}, entries: [], fault: "" });
+  visit?.leave();
+  visit = null;
+  Object.assign(state, { status: null, entries: [], ready: false, fault: "" });
   document.title = "gtm";
   say("");
   render($("header"), h("div", { class: "bar" }, h("span", { class: "brand" }, h("img", { src: "/dashboard/icon.svg", alt: "" }), "gtm")));
   render($("footer"));
-  const enter = async (event) => {
-    event.preventDefault();
-    await logIn(new FormData(event.target).get("token").trim(), true).catch((error) => showLogin(error.message));
-  };
-  render($("main"), h("form", { class: "card login", onsubmit: enter }, h("h1", {}, "Log in"),
-    fault && h("p", { class: "alarm", role: "alert" }, fault),
-    h("label", {}, "Token", h("input", { name: "token", type: "password", required: true, autocomplete: "current-password", autofocus: true })),
-    h("button", { class: "main" }, "Log in"),
-    h("p", { class: "quiet small" }, prose(`Enter ${document.querySelector("meta[name=login-hint]").content}.`))));
-  $("main").querySelector("input").focus();
 }
 
-// Logging out needs no server: the token exists only in the tabs.
-function leave() {
-  savedToken.clear();
-  showLogin();
-}
-
-function reject(token, message) {
-  if (token && token === savedToken.current()) savedToken.clear();
-  showLogin(message);
-}
-
-// Verify a token, and show the dashboard unless a logout or another login came in between.
-async function logIn(token, isNew) {
-  const loginId = ++latestLoginId;
-  let session;
-  try {
-    session = await api.whoIs(token);
-  } catch (error) {
-    if (loginId === latestLoginId) throw error;
-  }
-  if (loginId !== latestLoginId) return;
-  if (token && isNew) savedToken.save(token);
-  if (token && token !== savedToken.current()) { showLogin(LOGGED_OUT); return; }
-  state.token = token;
-  api.useToken(token);
-  begin(session);
-}
-
-// A link may carry a token in its URL fragment, which browsers do not send to the server.
-function takeLinkToken() {
-  const token = new URLSearchParams(location.hash.slice(1)).get("token");
-  if (token) history.replaceState(null, "", location.pathname);
-  return token;
-}
-
-async function start(linkToken = takeLinkToken()) {
-  const token = linkToken || await savedToken.find();
-  try {
-    await logIn(token, Boolean(linkToken));
-  } catch (error) {
-    if (error.status === 401) {
-      reject(token, linkToken ? error.message : token && LOGGED_OUT);
-    } else if (error.status < 500) {
-      showLogin(error.message);
-    } else {
-      const loginId = latestLoginId;
-      setTimeout(() => loginId === latestLoginId && start(linkToken), 2000);
-      if (!state.session) render($("main"), h("p", { class: "alarm held", role: "alert" }, "This manager is unreachable. Retrying…"));
-    }
-  }
-}
-
-savedToken.watch(() => {
-  const token = savedToken.current();
-  if (token === state.token) return;
-  if (token) start(); else showLogin(LOGGED_OUT);
-});
 addEventListener("hashchange", () => {
-  if (location.hash.startsWith("#token=")) { start(); return; }
+  if (location.hash.startsWith("#token=")) { login.start(); return; }
+  if (!visit) return;
+  navigate();
   draw();
   refresh(false);
   scrollTo(0, 0);
@@ -297,4 +263,4 @@ addEventListener("resize", draw);
 document.querySelector(".skip").onclick = (event) => { event.preventDefault(); $("main").focus(); };
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
 setInterval(listen, 1000);
-start();
+login.watch({ begin, end });

@@ -47,7 +47,7 @@ export function view({ data, entries, choice, choose, ready }) {
       h("p", { class: "quiet small" }, "Weight, health and override changes since this manager started, one by one."),
       h("div", { class: "choices" },
         ["", ...Object.keys(KINDS)].map((kindName) => h("button", { type: "button", "aria-pressed": String(kind === kindName), onclick: () => choose({ kind: kindName }) }, KINDS[kindName] ?? "All")),
-        h("label", {}, h("span", { class: "spoken" }, "Filter entries"), h("input", { type: "search", placeholder: "service, cluster, reason", oninput: (event) => choose({ text: event.target.value }) }))),
+        h("label", {}, h("span", { class: "spoken" }, "Filter entries"), h("input", { type: "search", value: choice.text ?? "", placeholder: "service, cluster, reason", oninput: (event) => choose({ text: event.target.value }) }))),
       matches.length ? h("ol", { class: "log" }, matches.slice(0, shown).map(entryLine)) : h("p", { class: "quiet" }, ready ? (entries.length ? "No entries match." : "Nothing has changed since this manager started.") : "Loading…"),
       matches.length > shown && h("button", { type: "button", onclick: () => choose({ shown: shown + MORE }) }, `Show older entries (${matches.length - shown})`)),
   ];

@@ -27,7 +27,7 @@ export function view({ status, data, choice, choose }) {
     data && queries(data.rates, status, choice, choose),
     landed(data?.flows ?? [], clusters, choice, choose),
     h("section", { class: "card", "aria-label": "Hosts" },
-      h("label", {}, "Find a host", h("input", { type: "search", placeholder: "web.example.com", oninput: (event) => choose({ text: event.target.value }) })),
+      h("label", {}, "Find a host", h("input", { type: "search", value: choice.text ?? "", placeholder: "web.example.com", oninput: (event) => choose({ text: event.target.value }) })),
       services.length ? h("div", { class: "rows" }, services.slice(0, MAX_HOSTS).map(([name, rows]) => host(name, rows, clusters)),
         (data.isCut || services.length > MAX_HOSTS) && h("p", { class: "quiet" }, "More hosts exist. Search to narrow the list.")) : h("p", { class: "quiet" }, data ? "No matching hosts." : "Loading…")),
   ];

@@ -62,6 +62,8 @@ function patch(old, wanted) {
     if (old.getAttribute(name) !== value && !(THEIRS.has(name) && old.matches("input, details"))) old.setAttribute(name, value);
   }
   for (const name of HANDLERS) old[name] = wanted[name];
+  // An input that reports each edit shows the view's value, so the two cannot disagree.
+  if (wanted.oninput && old.value !== wanted.value) old.value = wanted.value;
   const choice = old.matches("select") ? wanted.value : null;
   patchChildren(old, wanted);
   if (choice !== null && old.value !== choice) old.value = choice;

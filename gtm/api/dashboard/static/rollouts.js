@@ -14,13 +14,11 @@ const encoded = (name) => name.split("/").map(encodeURIComponent).join("/");
 const phaseTag = ({ phase }) => tag(...(PHASES[phase] ?? ["idle", phase]));
 
 // The page stays on a rollout that it has shown, so that a button never acts on another one.
-let shown = "";
-
 export async function load(api, path) {
   const all = (await api.get("rollouts")).sort((a, b) => b.active - a.active || Boolean(b.run_id) - Boolean(a.run_id));
   const wanted = path.join("/");
-  const chosen = all.find((row) => row.name === (wanted || shown)) ?? (wanted ? null : all[0]);
-  shown = chosen?.name ?? "";
+  const chosen = all.find((row) => row.name === (wanted || api.kept.shown)) ?? (wanted ? null : all[0]);
+  api.kept.shown = chosen?.name ?? "";
   return { all, missing: chosen ? "" : wanted, one: chosen && await api.get(`rollouts/${encoded(chosen.name)}`) };
 }
 

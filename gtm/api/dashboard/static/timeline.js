@@ -5,14 +5,13 @@ import { h, prose } from "/dashboard/dom.js";
 import { moment, serviceLinks } from "/dashboard/words.js";
 
 const MAX_WAIT_MS = 1000;
-let latest = {};
 
 // The timeline is read from etcd, and pages must load without etcd. A slow response is therefore used by a later
 // refresh. The result is null before the first response, and after an error.
 export async function loadEvents(api, query) {
   const path = `timeline?${new URLSearchParams(query)}`;
-  if (latest.path !== path) latest = { path, events: null, request: null };
-  const timeline = latest;
+  if (api.kept.timeline?.path !== path) api.kept.timeline = { path, events: null, request: null };
+  const { timeline } = api.kept;
   timeline.request ??= api.get(path).then(({ events }) => events, () => null).then((events) => Object.assign(timeline, { events, request: null }));
   await Promise.race([timeline.request, new Promise((resolve) => setTimeout(resolve, MAX_WAIT_MS))]);
   return timeline.events;

@@ -1,0 +1,33 @@
+// SPDX-License-Identifier: Apache-2.0
+// One visit to one URL. It owns all state of its view, and ends when the URL changes or the user logs out.
+// A view keeps nothing in module variables, so no state can outlive the visit.
+
+export class NotFound extends Error {}
+
+// Split a URL fragment into the view's name and its path. The name is null if the fragment is malformed.
+function parse(hash) {
+  try {
+    const [name = "world", ...path] = hash.replace(/^#/, "").split("/").filter(Boolean).map(decodeURIComponent);
+    return { name, path };
+  } catch {
+    return { name: null, path: [] };
+  }
+}
+
+let visits = 0;
+
+export function enter(hash) {
+  const stopper = new AbortController();
+  return {
+    ...parse(hash),
+    hash,
+    key: String(++visits),
+    choice: {}, // the user's choices, changed with `choose`
+    kept: {}, // whatever the view remembers between refreshes
+    loaded: null, // the latest result of the view's `load`, and its time
+    error: null, // why the latest `load` failed
+    busy: false, // whether an action is in flight
+    signal: stopper.signal,
+    leave: () => stopper.abort(),
+  };
+}
