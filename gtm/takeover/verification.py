@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Waits until a site's running managers and DNS nodes serve from the store that took over."""
+"""Waits until a site's running managers and DNS nodes serve from the store that took over.
+
+On Kubernetes, each pod is asked which store it uses. Elsewhere, the site's Witnesses are asked at their
+`ready` addresses, and a refused connection counts as a stopped process. For a process that cannot be
+reached, a new heartbeat is enough.
+"""
 
 import asyncio
 import shlex
