@@ -17,8 +17,16 @@ from gtm.model.recovery_run import RecoveryRun, RecoveryState
 from gtm.store import keys
 
 LOCK = keys.drill("_lock")
+"""The running drill.
+
+Writer: API
+"""
 STOP = keys.DRILLS_STOPPED
 HEAD = keys.drill("_head")
+"""The newest drill report.
+
+Writer: API
+"""
 DRILL_TTL_S = 30.0
 """A drill expires this long after its runner's last heartbeat."""
 
@@ -164,10 +172,20 @@ class ReportChainHead(msgspec.Struct, frozen=True):
 
 
 def state_key(drill_id: str) -> str:
+    """A drill's state.
+
+    Writer: API
+    Lifetime: That of its report
+    """
     return keys.drill(f"{drill_id}/state")
 
 
 def report_key(drill_id: str) -> str:
+    """A drill's report, with the previous report's hash.
+
+    Writer: API
+    Lifetime: The last 1,000 drills, up to 32 MiB
+    """
     return keys.drill(f"{drill_id}/report")
 
 

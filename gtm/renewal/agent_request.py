@@ -36,7 +36,12 @@ class CertificateExchange(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 def certificate_exchange_key(cluster: str) -> str:
-    """`witnesses/<c>/certificate`. It is not under `clusters/<c>/`, where the agent deletes unknown keys."""
+    """An agent's certificate signing request, or the certificate that replaced it.
+
+    It is not under `clusters/`, where the agent deletes unknown keys.
+
+    Writer: [Renewal jobs](docs/operations/certificates.md#on-kubernetes)
+    """
     return f"witnesses/{cluster}/certificate"
 
 

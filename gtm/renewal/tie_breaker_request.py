@@ -39,6 +39,10 @@ def witness_name(site: str) -> str:
 
 
 def exchange_key(site: str, kind: str) -> str:
+    """A signing request or a certificate for the `etcd` or `dns` identity of a tie-breaker's VM.
+
+    Writer: Renewal jobs
+    """
     return f"{agent_request.certificate_exchange_key(witness_name(site))}-{kind}"
 
 

@@ -39,6 +39,10 @@ from gtm.store.protocol import Put, Store
 from gtm.store.ranges import read_entry
 
 OWNED_KEY = "standalone/file"
+"""The path of the file that `gtm up` serves, and the resources that came from it.
+
+Writer: `gtm up`, in its SQLite store
+"""
 _SHOWN_ERRORS = 5
 
 _log = structlog.get_logger()

@@ -15,6 +15,10 @@ from gtm.store.protocol import Put, Store
 from gtm.store.ranges import read_entry
 
 REMOVED_NAMES_KEY = "standalone/removed-names"
+"""The removed DNS names, so that a restart does not end their incident.
+
+Writer: `gtm up`, in its SQLite store
+"""
 _CHECK_EVERY_S = 2.0
 _QUERY_TIME_STEP_S = 60
 """Further queries for a name cause one write in this time."""

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Builds every store key, relative to the configured prefix and without a leading '/'.
 
-docs/reference/keys.md describes the same layout for operators.
+docs/reference/keys.md is generated from the docstrings that have a `Writer:` line, here and in the modules
+that define further keys. The first paragraph describes the value, and `Lifetime:` says when the key ends.
 """
 
 from gtm.model.ids import DocumentKey, ServiceKey
@@ -9,24 +10,78 @@ from gtm.model.ids import DocumentKey, ServiceKey
 DEFAULT_PREFIX = "/gtm/v1/"
 
 CLOCK = "clock"
+"""Plan time in seconds.
+
+Writer: Planners, and writers of timed overrides
+"""
 CALENDAR = "ledger/_/clock/calendar"
-"""Every planner may write under `ledger/`."""
+"""The offsets that convert plan time to dates.
+
+It is under `ledger/`, where every planner may write.
+
+Writer: The writers of `clock`
+"""
 HOST_OWNERS = "ledger/_/hosts/"
 EPOCH = "epoch"
+"""A counter of wipes, restores and takeovers, etcd's cluster ID, and the store's
+[lineage](docs/recovery/lost-site.md#when-the-old-etcd-returns).
+
+Writer: Planners
+"""
 CONFIRM = "confirm"
+"""The revision up to which mass deletions are confirmed.
+
+Writer: API
+"""
 ACCEPTED_RISKS = "accepted-risks"
+"""The last 200 accepted findings of `gtm doctor`.
+
+Writer: API
+"""
 OVERRIDES_REVISION = "overrides/_revision"
+"""A counter that stops two overrides from passing the same safety check.
+
+Writer: API
+"""
 OVERRIDES_LOCK = "lock/overrides"
+"""Who locked the overrides, and why.
+
+Writer: API
+Lifetime: Until unlocked
+"""
 DRILLS_STOPPED = "drills/_stop"
-"""The drill kill switch. While this key exists, running drills end and no new drill starts."""
+"""The drill kill switch. While this key exists, running drills end and no new drill starts.
+
+Writer: API
+Lifetime: Until `gtm drill allow`
+"""
 AUDIT_CHECKPOINT = "retention/audit"
-"""The last audit record that retention removed. It is outside `audit/`, which holds only records."""
+"""The number and hash of the last audit record that retention removed.
+
+It is outside `audit/`, which holds only records.
+
+Writer: Managers
+"""
 DRILLS_CHECKPOINT = "retention/drills"
-"""The last drill report that retention removed."""
+"""The number and hash of the last drill report that retention removed.
+
+Writer: Managers
+"""
 UNDO_REVISION = "undo/_revision"
-"""Every verdict of `--undo-if-broken` compares and writes this key, so that no two managers give one."""
+"""Stops two managers from each giving a verdict on a change with `--undo-if-broken`.
+
+Every verdict compares and writes this key.
+
+Writer: Managers
+"""
 UNDONE_VERSIONS = "undo/versions"
-"""The versions of synced resources that were rolled back (gtm.control.writes.undone_versions)."""
+"""Digests of the synced resources that were rolled back, which sync may not write again.
+
+See gtm.control.writes.undone_versions.
+
+Writer: API, managers
+Lifetime: The last 1,000
+"""
 NOTIFICATIONS = "notifications/"
 """The notification log and its cursors (gtm.control.notify.records)."""
 TIMELINE = "timeline/"
@@ -36,42 +91,89 @@ HISTORY_PREFIXES = ("audit/", "drills/", "demand/", NOTIFICATIONS, TIMELINE)
 
 
 def document(key: DocumentKey) -> str:
+    """A [resource](docs/reference/documents.md). The kind is lowercase, and `_` means no namespace.
+
+    Writer: API
+    Lifetime: Until deleted
+    """
     return f"config/{key.kind.lower()}/{key.namespace or '_'}/{key.name}"
 
 
 def heartbeat(witness: str) -> str:
+    """Instance, sequence, probe round, wall time, version, roles, certificate expiry and failed tasks.
+
+    Writer: Witness
+    Lifetime: A 15 s lease, written every 5 s
+    """
     return f"witnesses/{witness}/heartbeat"
 
 
 def vantage(witness: str, probed_cluster: str) -> str:
+    """The reachability of each gateway listener, and the round-trip time.
+
+    Writer: Witness
+    """
     return f"witnesses/{witness}/vantage/{probed_cluster}"
 
 
 def target_votes(witness: str, service: ServiceKey) -> str:
+    """The health and last failure reason of each address of a service's targets and external gateways. The
+    vote of an [ingress check](docs/routing/ingress-checks.md) has the target `<address> (ingress)`, and
+    `hosts` has the last results of the hosts that have passed.
+
+    Writer: Witness
+    """
     return f"witnesses/{witness}/targets/{service.namespace}/{service.name}"
 
 
 def profile(cluster: str) -> str:
+    """Gateways, coordinates, the Kubernetes cluster's UID, and the check secrets that annotations keep.
+
+    Writer: Agent
+    """
     return f"clusters/{cluster}/profile"
 
 
 def service_report(cluster: str, service: ServiceKey) -> str:
+    """Endpoint counts by locality and health, serving gateways, failing endpoints, and exported hosts with
+    their backends.
+
+    Writer: Agent
+    """
     return f"clusters/{cluster}/services/{service.namespace}/{service.name}"
 
 
 def endpoints(cluster: str, service: ServiceKey, shard: str) -> str:
+    """The ready endpoints of a headless service, 500 per shard.
+
+    Writer: Agent
+    """
     return f"clusters/{cluster}/endpoints/{service.namespace}/{service.name}/{shard}"
 
 
 def load(cluster: str, shard: str) -> str:
+    """Offered requests per second, by service and source. Rows of clients may also have a recent rate.
+
+    Writer: Agent
+    """
     return f"clusters/{cluster}/load/{shard}"
 
 
 def signals(cluster: str, shard: str) -> str:
+    """Attempts, errors and latency by service and subset, in up to 16 shards. The shard `calls` has up to 100
+    samples of the results that callers got.
+
+    Writer: Agent
+    Lifetime: While the services have traffic. Ignored without a heartbeat.
+    """
     return f"clusters/{cluster}/signals/{shard}"
 
 
 def gateway_status(cluster: str, envoy_node_id: str) -> str:
+    """The configuration that a gateway applied or rejected.
+
+    Writer: Agent
+    """
     return f"clusters/{cluster}/gateways/{envoy_node_id}"
 
 
@@ -81,89 +183,185 @@ def log_requests(cluster: str) -> str:
 
 
 def log_override(cluster: str, gateway: str) -> str:
-    """`logs/<c>/<gateway>/override`."""
+    """The log levels to set on a gateway, with their expiry.
+
+    Writer: API
+    """
     return f"{log_requests(cluster)}{gateway}/override"
 
 
 def log_query(cluster: str, gateway: str) -> str:
-    """`logs/<c>/<gateway>/query`."""
+    """A request to report a gateway's log levels.
+
+    Writer: API
+    """
     return f"{log_requests(cluster)}{gateway}/query"
 
 
 def log_report(cluster: str, gateway: str) -> str:
-    """`clusters/<c>/logs/<gateway>`."""
+    """The log levels of a gateway's replicas, after `gtm xds log`.
+
+    Writer: Agent
+    """
     return f"clusters/{cluster}/logs/{gateway}"
 
 
 def bundle(cluster: str) -> str:
+    """The cluster's SPIFFE bundle, which is accepted only for the `Cluster`'s trust domain.
+
+    Writer: Agent
+    """
     return f"clusters/{cluster}/bundle"
 
 
 def override(override_id: str) -> str:
+    """An override's target, action, owner, reason and expiry.
+
+    Writer: API
+    Lifetime: Until removed, or [30 days after expiry](docs/operations/changes.md#retention)
+    """
     return f"overrides/{override_id}"
 
 
 def cleared(cluster: str) -> str:
+    """When an override was removed, for `waitPeriod`.
+
+    Writer: API
+    """
     return f"cleared/{cluster}"
 
 
 def cluster_ledger(witness: str) -> str:
-    """`ledger/<witness>`; an agent's witness name is its cluster's name."""
+    """When a cluster or witness became silent, lost or unreachable. An agent has its cluster's name.
+
+    Writer: Planners
+    Lifetime: Until the condition ends
+    """
     return f"ledger/{witness}"
 
 
 def service_ledger(service: ServiceKey) -> str:
+    """When clusters left and returned, flap penalties, gray failures, and shares under a change budget.
+
+    Writer: Planners
+    Lifetime: Until the condition ends
+    """
     return f"ledger/{service.namespace}/{service.name}"
 
 
 def host_owner(host: str) -> str:
+    """The namespace that [owns a host](docs/dns/answers.md#host-ownership).
+
+    Writer: Planners
+    Lifetime: Until ten minutes after its last claim
+    """
     return HOST_OWNERS + host
 
 
 def rollout(service: ServiceKey) -> str:
+    """The service's latest rollout: its settings, phase, step, measurements and last 50 events.
+
+    Writer: API, managers
+    Lifetime: Until the next rollout, or until it is released after its `Rollout` is deleted
+    """
     return f"rollouts/{service.namespace}/{service.name}"
 
 
 def active(service: ServiceKey) -> str:
+    """The active cluster of a service with `routing.singleActive`, and its unfinished switchover.
+
+    Writer: API, managers
+    Lifetime: Until the service or the setting is removed
+    """
     return f"active/{service.namespace}/{service.name}"
 
 
 def recovery_run(plan: ServiceKey) -> str:
+    """The latest run of a [RecoveryPlan](docs/recovery/recovery-plans.md).
+
+    Writer: API, managers
+    Lifetime: Until the next run, or until it has ended and the plan is deleted
+    """
     return f"recoveries/{plan.namespace}/{plan.name}"
 
 
 def readiness(plan: ServiceKey) -> str:
+    """A recovery plan's running checks and their latest outcomes.
+
+    Writer: Managers
+    Lifetime: Until the plan is deleted
+    """
     return f"readiness/{plan.namespace}/{plan.name}"
 
 
 def trust(trust_domain: str) -> str:
+    """The bundle of the control plane or of a partner. The member `gtm` has a partner's source and last
+    confirmation.
+
+    Writer: Managers
+    Lifetime: Until the `Federation` is deleted
+    """
     return f"trust/{trust_domain}"
 
 
 def revocations(name: str) -> str:
+    """How often [access was withdrawn](docs/operations/security.md#revoke-access) from a Federation, or from
+    clusters (`_fleet`).
+
+    Writer: Managers
+    Lifetime: Until the Federation is deleted
+    """
     return f"revocations/{name}"
 
 
 def audit(record_id: str) -> str:
+    """An audit record: who changed what, and why.
+
+    Writer: API
+    Lifetime: The last 10,000 records, up to 64 MiB
+    """
     return f"audit/{record_id}"
 
 
 def demand_seed(service: str) -> str:
+    """The [imported demand history](docs/routing/forecasts.md#import-history) of `<namespace>/<name>`, up to
+    about 50 kB. Backups omit it.
+
+    Writer: API
+    Lifetime: Until its last value is 22 days old
+    """
     return f"demand/{service}"
 
 
 def election(role: str) -> str:
+    """The manager that publishes to other DNS servers, and its status.
+
+    Writer: Managers
+    Lifetime: A 9 s lease. A key without a lease is vacant.
+    """
     return f"elections/{role}"
 
 
 def drill(record_id: str) -> str:
+    """Any key below `drills/`. gtm.drill.records defines them."""
     return f"drills/{record_id}"
 
 
 def drill_orders(cluster: str) -> str:
-    """`drills/_orders/<cluster>/`, so each agent watches only its own orders. An empty cluster means all."""
+    """Signed orders to inject a fault (`text`, `chain`, `signature`), named `<drill>-<number>`. An order is
+    valid for 30 s unless it is renewed.
+
+    Each agent watches only its own orders. An empty cluster means all.
+
+    Writer: Managers
+    Lifetime: Until the drill ends
+    """
     return f"drills/_orders/{cluster}/" if cluster else "drills/_orders/"
 
 
 def drill_report(cluster: str) -> str:
+    """The drill faults that the agent allows, and the result of each order.
+
+    Writer: Agent
+    """
     return f"clusters/{cluster}/drills"

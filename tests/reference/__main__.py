@@ -49,6 +49,7 @@ from tests.reference.cli_page import command_pages
 from tests.reference.crds import definitions
 from tests.reference.field_docs import describe_structs
 from tests.reference.geography_page import geography_page
+from tests.reference.keys_page import keys_page
 from tests.reference.metrics_page import metrics_page
 from tests.reference.openapi import api
 from tests.reference.reasons_page import reasons_page
@@ -153,6 +154,8 @@ def default(field: FieldInfo, show: Callable[[float], str]) -> str:
         return ""
     if isinstance(value, bool):
         return f"`{str(value).lower()}`"
+    if isinstance(value, tuple):
+        return ", ".join(f"`{item}`" for item in value)
     return f"`{show(value) if isinstance(value, int | float) else value}`"
 
 
@@ -416,6 +419,7 @@ def main() -> int:
         **settings_pages(),
         **command_pages(),
         "areas-and-regions.md": geography_page(),
+        "keys.md": keys_page(),
         "kubernetes.md": kubernetes(),
         "metrics.md": metrics_page(),
         "reasons.md": reasons_page(),

@@ -18,9 +18,28 @@ from gtm.store import keys
 from gtm.store.protocol import Entry
 
 HEAD = keys.NOTIFICATIONS + "head"
+"""The number of the newest [notification](docs/operations/monitor.md#send-notifications), what has been
+reported, and the changes that wait for their group. Backups omit `notifications/`.
+
+Writer: Managers
+"""
 INCIDENTS = keys.NOTIFICATIONS + "incidents"
+"""The incidents whose end is not yet reported, and the managers that see each.
+
+Writer: Managers
+"""
 LOG = keys.NOTIFICATIONS + "log/"
+"""The notifications, by number.
+
+Writer: Managers
+Lifetime: The last 1,000
+"""
 CURSORS = keys.NOTIFICATIONS + "cursors/"
+"""For each destination, the last delivered number, the current error, and the last messages that were set
+aside.
+
+Writer: Managers
+"""
 _T = TypeVar("_T")
 _ServiceMasksByCondition = tuple[
     tuple[ClusterAlertCondition, Annotated[str, msgspec.Meta(pattern="^[0-9a-f]+$")]], ...

@@ -14,7 +14,16 @@ from gtm.store.protocol import Entry, Store
 from gtm.store.ranges import read_values
 
 HEAD = keys.TIMELINE + "head"
+"""How far the ledger, the audit log and the rollouts are recorded in the timeline.
+
+Writer: Managers
+"""
 EVENTS = keys.TIMELINE + "events/"
+"""The events, by ID. Backups omit `timeline/`.
+
+Writer: Managers
+Lifetime: [Limited](docs/operations/changes.md#timeline) by count, size and age
+"""
 
 ClusterStageKey = str
 """A stage and the cluster that is in it, as `<stage> <cluster>`."""

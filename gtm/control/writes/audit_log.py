@@ -20,6 +20,10 @@ from gtm.store import keys
 from gtm.store.protocol import Put
 
 HEAD = keys.audit("_head")
+"""The number and hash of the newest audit record.
+
+Writer: API
+"""
 MAX_PREVIOUS_BYTES = 256 * 1024
 _DIGITS = 12
 

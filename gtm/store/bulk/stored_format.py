@@ -19,11 +19,41 @@ from gtm.store.protocol import Put
 META = "bulk/meta/"
 """The small keys that describe all bulk changes. One listing of this prefix is a consistent inventory."""
 PENDING = META + "pending"
+"""The [bulk change](docs/adr/0035-bulk-changes.md) that is being copied to `config/`, and its progress.
+
+Writer: API, managers
+Lifetime: Until the change ends
+"""
 LEASES = META + "lease/"
+"""An empty key for each bulk change that is being staged.
+
+Writer: API
+Lifetime: A lease
+"""
 MANIFESTS = META + "manifest/"
+"""The data that each bulk change owns.
+
+Writer: API, managers
+Lifetime: That of the change's other data
+"""
 WORK = "bulk/work/"
+"""The staged steps of a bulk change, and the previous values.
+
+Writer: API
+Lifetime: Until the change ends
+"""
 UNDO = "bulk/undo/"
+"""The values before a bulk change, for `gtm rollback`.
+
+Writer: API, managers
+Lifetime: The last 50 bulk changes, up to 32 MiB
+"""
 DATA = "bulk/data/"
+"""The chunks of a resource above 1.5 MB.
+
+Writer: API
+Lifetime: Until the resource changes
+"""
 
 MAX_INLINE_BYTES = 1_500_000
 """Larger resources are stored in chunks. By default etcd accepts 1,572,864 bytes per request."""
