@@ -116,7 +116,7 @@ simulate: setup ## Check routing decisions on generated incidents; ARGS="--seeds
 bystander: setup ## Check that no service can hurt another, in a lab; ARGS="--seed 1 --minutes 20" or "--soak"
 	@$(BIN)/python -m tests.bystander $(ARGS)
 
-bad-changes: setup ## Make 320 generated changes under traffic, and check the verdicts, incidents and undos; ARGS="--part 1"
+bad-changes: setup ## Make 324 generated changes under traffic, and check the verdicts, incidents and undos; ARGS="--part 1"
 	@$(BIN)/python -m tests.bad_changes $(ARGS)
 
 access: setup ## Check 4,000 generated calls through real gateways against an oracle (needs root); ARGS="--seed 3"

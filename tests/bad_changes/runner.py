@@ -28,7 +28,8 @@ _RETRIED = (ApiUnreachable, StoreUnavailable, StaleWrite)
 _SYNC_REJECTIONS = ("document_not_followed", "deletion_refused")
 _OPERATOR_DELAY_S = 10.0
 """The time from an incident to the operator's rollback."""
-_CHANGE_INTERVAL_S = 0.3
+_CHANGE_INTERVAL_S = 1.5
+"""Every process of the lab works on each change, and they share the machine with the clients."""
 _POD_RESTART_INTERVAL_S = 50.0
 _DEPLOY_DEADLINE_S, _SYNC_DEADLINE_S = 150.0, 60.0
 

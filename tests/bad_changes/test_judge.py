@@ -11,7 +11,7 @@ import pytest
 from gtm.policy.finding import Severity
 from gtm.policy.load import load_documents
 from tests.bad_changes.families import HARMLESS, MISTAKES
-from tests.bad_changes.generator import HIGH_REQUESTS_PER_S, PARTS, draw_part
+from tests.bad_changes.generator import HIGH_REQUESTS_PER_S, MIXED_PARTS, PARTS, draw_part
 from tests.bad_changes.history import History, Notice, Outcome, Tally
 from tests.bad_changes.judge import Harm, Judgement
 from tests.bad_changes.report import problems, render_report
@@ -201,12 +201,14 @@ def parts():
 
 def test_each_part_has_every_family_disturbance_and_protocol(parts):
     assert len({trial.namespace for trials in parts for trial in trials}) >= 300
-    for trials in parts:
+    for trials in parts[:MIXED_PARTS]:
         scenarios = [trial.scenario for trial in trials]
         assert {scenario.family for scenario in scenarios} == {*MISTAKES, *HARMLESS, "golden"}
         assert {each for scenario in scenarios for each in scenario.disturbances} == set(Disturbance)
         assert {flow.protocol for scenario in scenarios for flow in scenario.flows} == set(Protocol)
-        assert sum(trial.requests_per_s == HIGH_REQUESTS_PER_S for trial in trials) == 2
+    assert {trial.requests_per_s for trials in parts[MIXED_PARTS:] for trial in trials} == {
+        HIGH_REQUESTS_PER_S
+    }
 
 
 def test_changes_are_valid_and_share_no_resource_or_host(parts):
