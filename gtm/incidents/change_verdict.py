@@ -374,7 +374,13 @@ def _possible_outcomes(change: RecentChange) -> frozenset[Outcome]:
 
 
 def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, calls: _Calls) -> Iterator[Harm]:
-    """Apply the first rule."""
+    """Apply the first rule. Whether a failure counts depends on its outcome.
+
+    A denial or a missing route counts if it replaces successes, or if it begins with the change, lasts, and
+    is not clearly on top of the usual successes. A redirect counts only if it replaces successes. Another
+    response of the gateway counts if it begins within `ONSET_S`, or later replaces successes. A failure in
+    transit must begin within `ONSET_S` and show in three reports. A backend's error never counts.
+    """
     is_disturbed = _disturbance(world, plan, calls.service) is not None
     possible = _possible_outcomes(change) & (_CONFIGURED if is_disturbed else _CONFIGURED | _IN_TRANSIT)
 
