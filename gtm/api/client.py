@@ -30,6 +30,7 @@ REQUEST_TIMEOUT_S = 30.0
 """The default timeout for one request."""
 _EVENT_TIMEOUT_S = 15.0
 """Managers send an event at least every five seconds."""
+_PROBE_TIMEOUT_S = 5.0
 _MAX_EVENT_BYTES = 1 << 20
 _THROTTLED_ATTEMPTS = 4
 CURRENT_STATE_HEADER = "X-GTM-Require-Current"
@@ -229,6 +230,26 @@ class ApiClient:
             else:
                 return response
         raise unavailable or ApiUnreachable("no manager is reachable: " + "; ".join(reasons))
+
+    async def prefer_current_manager(self) -> bool:
+        """If the first manager hangs or has lost etcd, put a healthy one first. Return whether it did."""
+        addresses = self._addresses
+        if len(addresses) == 1 or await self._has_current_state(addresses[0]):
+            return False
+        for address in addresses[1:]:
+            if await self._has_current_state(address):
+                self._addresses = (address, *(other for other in addresses if other != address))
+                return True
+        return False
+
+    async def _has_current_state(self, address: str) -> bool:
+        url = f"{self.scheme}://{address}/api/v1/status"
+        timeout = aiohttp.ClientTimeout(total=_PROBE_TIMEOUT_S)
+        try:
+            response = await self._exchange("GET", url, None, {}, timeout, lambda _lines: None)
+            return bool(_decode_or_raise(*response)["etcd_connected"])
+        except (aiohttp.ClientError, TimeoutError, OSError, GtmError):
+            return False
 
     async def _request(
         self,

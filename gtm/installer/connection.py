@@ -105,6 +105,10 @@ class FleetClient(ApiClient):
             lambda client: client.forward(method, target, body, headers), is_read=method == "GET"
         )
 
+    async def prefer_current_manager(self) -> bool:
+        """There is one tunnel, and only a failed request replaces it."""
+        return False
+
     async def get_current(self, path: str) -> object:
         return await self._with_failover(lambda client: client.get_current(path), is_read=True)
 

@@ -15,7 +15,7 @@ ClockTicksSinceBoot = str
 SocketPath = str
 """The path of a Unix socket."""
 UrlWithToken = str
-"""A URL that includes the lab's token."""
+"""A URL that includes a login token."""
 
 
 class LabMember(msgspec.Struct, frozen=True, kw_only=True):
@@ -30,7 +30,7 @@ class LabMember(msgspec.Struct, frozen=True, kw_only=True):
 class LabContext(msgspec.Struct, frozen=True):
     """The contents of `context.json` in the lab's directory.
 
-    `faults` is the fault injection socket. `dashboard` is a URL that includes the lab's token.
+    `faults` is the fault injection socket. `dashboard` is a URL that includes a login token.
     `owner_started` guards against PID reuse.
     """
 

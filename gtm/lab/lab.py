@@ -7,7 +7,7 @@ import secrets
 import shutil
 import sys
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from contextlib import suppress
+from contextlib import AsyncExitStack, suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -18,6 +18,7 @@ import aiohttp
 import msgspec
 
 from gtm.api.client import ApiClient, ApiUnreachable
+from gtm.api.dashboard.proxy import serve_dashboard
 from gtm.api.schemas.fleet import Status
 from gtm.identity.mtls.grpc_credentials import grpc_channel_credentials
 from gtm.identity.mtls.ssl_context import client_ssl_context
@@ -47,7 +48,6 @@ from gtm.lab.topology import (
     BackendLayout,
     ClusterLayout,
     GatewayLayout,
-    ManagerLayout,
     Topology,
     make_topology,
     with_sidecars,
@@ -108,6 +108,9 @@ class Lab:
         self.links = NetworkPartitioner(self.topology, self._token)
         self.long_link = LongLink(self.links.crossing_matches(), on_failure=self._report_link_exit)
         """Runs if the lab has a round trip. Tests use it to add loss and blackouts."""
+        self.dashboard_link = ""
+        """Logs a browser in. This process serves it, so it survives the loss of any site."""
+        self._dashboard = AsyncExitStack()
         self._on_progress = on_progress
         self._reaper: LabCleanupProcess | None = None
         self._faults = FaultServer(self)
@@ -144,10 +147,6 @@ class Lab:
     def client(self) -> ApiClient:
         """Return an API client with the operator's identity."""
         return ApiClient([manager.api_address for manager in self.topology.managers], self.paths.operator)
-
-    def dashboard_url(self, manager: ManagerLayout) -> str:
-        """Return a link that logs a browser in to the manager's dashboard."""
-        return f"http://{manager.dashboard_address}/#token={self.paths.token.read_text().strip()}"
 
     async def explain(self) -> None:
         """Update `explanation`. It keeps its last value if no manager responds."""
@@ -217,10 +216,17 @@ class Lab:
         await self.start_load()
         await self._faults.start(self.paths.fault_socket)
         await self._control.start()
+        await self._wait_until_ready("the dashboard", self._start_dashboard)
         self._write_context()
+
+    async def _start_dashboard(self) -> bool:
+        client = await self._dashboard.enter_async_context(self.client())
+        self.dashboard_link = await self._dashboard.enter_async_context(serve_dashboard(client))
+        return True
 
     async def _shut_down(self) -> None:
         """Stop all processes and remove the directories. The reaper does so if this process dies first."""
+        await self._dashboard.aclose()
         await self._control.close()
         await self._faults.close()
         members = self.names(role="etcd")
@@ -460,7 +466,7 @@ class Lab:
             owner_pid=os.getpid(),
             owner_started=process_start_time(os.getpid()),
             faults=str(self.paths.fault_socket),
-            dashboard=self.dashboard_url(self.topology.managers[0]),
+            dashboard=self.dashboard_link,
             control=str(self._control.socket_path),
             etcd=describe_members(self.topology, self.paths.data_dir),
         )

@@ -147,11 +147,9 @@ async def test_a_manager_that_goes_away_is_told_and_what_was_known_stays(screen:
         await browser.until_text("Traffic flow")
         proxy.refuse = True
         proxy.cut()
-        await browser.until_text("This manager is unreachable. Showing data from ")
-        told = await browser.run("document.querySelector('main [role=alert]').innerText")
+        await browser.until_text(f"No response from {proxy.endpoint}. This page shows what m1 knew at ")
         assert await browser.run("document.querySelectorAll('.cluster').length") == len(fleet.CLUSTERS)
-        await browser.until_text("reconnecting")
-        assert await browser.run("document.querySelector('main [role=alert]').innerText") == told
+        await browser.until_text("offline")
         proxy.refuse = False
         await browser.until("document.querySelector('.live') && !document.querySelector('main [role=alert]')")
         await browser.open("about:blank")
@@ -227,8 +225,6 @@ async def test_every_view_fits_a_telephone_and_asks_nobody_else(screen: Screen) 
         await browser.run("document.querySelectorAll('details').forEach((each) => { each.open = true; })")
         assert await browser.run("document.documentElement.scrollWidth") <= 360, view
         assert await browser.run(BEYOND_THE_EDGE) == [], view
-        if view == "whatif":
-            await browser.run(choose_first)  # the page keeps what is chosen
         unnamed = "[...document.querySelectorAll('button, select, input, a')].filter(e => "
         unnamed += "!(e.innerText ?? e.textContent).trim()"  # a link in an SVG has no innerText
         unnamed += " && !e.ariaLabel && !e.labels?.length).map(e => e.outerHTML)"

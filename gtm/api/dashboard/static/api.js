@@ -63,11 +63,11 @@ async function cached(path, body, send, signal) {
   return cache.get(key);
 }
 
-// The API for one load of a view. `oldest` is the time at which its oldest response was requested.
+// The API for one load of a view. `oldest` is the time at which its oldest response was requested, apart from cached forecasts.
 // `status` returns that load's one status response. The end of the visit cancels all its requests.
 export function reader({ signal, kept }) {
   const self = {
-    kept, REST, oldest: Date.now(),
+    kept, signal, REST, oldest: Date.now(), oldestForecast: Infinity,
     get: (path) => get(path, signal),
     post: (path, body) => post(path, body, signal),
     members: (path, body, onProgress) => members(path, body, onProgress, signal),
@@ -77,7 +77,8 @@ export function reader({ signal, kept }) {
   self.status = () => (status ??= self.get("status"));
   self.seldom = async (path, body, send = "post") => {
     const { response, began } = await cached(path, body, send, signal);
-    self.oldest = Math.min(self.oldest, began);
+    const age = body ? "oldestForecast" : "oldest";
+    self[age] = Math.min(self[age], began);
     return response;
   };
   return self;

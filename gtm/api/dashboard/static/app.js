@@ -8,6 +8,7 @@ import * as decisions from "/dashboard/decisions.js";
 import * as dns from "/dashboard/dns.js";
 import * as drain from "/dashboard/drain.js";
 import * as drills from "/dashboard/drills.js";
+import { SILENT_MS, assess, notices, serverName } from "/dashboard/freshness.js";
 import * as gateways from "/dashboard/gateways.js";
 import * as graph from "/dashboard/graph.js";
 import { headline } from "/dashboard/incidents.js";
@@ -17,7 +18,7 @@ import * as recovery from "/dashboard/recovery.js";
 import * as rollouts from "/dashboard/rollouts.js";
 import * as services from "/dashboard/services.js";
 import { NotFound, enter } from "/dashboard/visit.js";
-import { clock, duration, isDnsOnly, missedPeers, nodeName } from "/dashboard/words.js";
+import { duration, isDnsOnly, missedPeers, nodeName } from "/dashboard/words.js";
 import * as whatif from "/dashboard/whatif.js";
 import * as world from "/dashboard/world.js";
 
@@ -40,25 +41,21 @@ const VIEWS = {
 const MAX_ENTRIES = 500;
 const NOT_MORE_OFTEN_MS = 700;
 const POLL_MS = 2000;
-// The manager sends an event at least every 5 s. A stream that is silent for longer may be dead without an error.
-const SILENT_MS = 9000;
-const DEAD_MS = 30000;
-// Data is refreshed every few seconds and cached for up to 5 s, so older data means trouble.
-const STALE_S = 15;
-const away = () => `This manager is unreachable. Showing data from ${clock(dataTime() / 1000)}.`;
+const LOOK_MS = 4000;
 
 const { user } = login;
 // What all views share. Each view's own state is in `visit`, which is null while nobody is logged in.
-const state = { status: null, ready: false, entries: [], live: false, fault: "", looked: Date.now() };
+// `lookedAt` is when `status` was requested, `heardAt` when the server last sent anything, and `fault` why the latest request for `status` failed.
+const emptyState = () => ({ status: null, lookedAt: Date.now(), heardAt: Date.now(), fault: null, entries: [], ready: false });
+const state = emptyState();
 let visit = null;
-// The time of the oldest data on the page. A manager that has lost etcd serves a state that is itself old.
-const dataTime = () => Math.min(state.looked, visit.loaded?.at ?? Infinity) - 1000 * (state.status?.state_age_s ?? 0);
 const mayAct = () => user.session.role !== "viewer";
 const isOffered = (view) => (view === "drain" ? mayAct() : view !== "gateways" || !state.status || !isDnsOnly(state.status));
 const $ = (id) => document.getElementById(id);
 let stop = () => {};
 let lastEventAt = 0;
 let nextPoll = 0;
+let drawnAs = "";
 let current = null; // the navigation link of the current view
 
 const notFound = (text) => [h("h1", { tabindex: "-1" }, "Not found"), h("p", {}, text, " ", h("a", { href: "#/world" }, "Go to the Overview."))];
@@ -91,42 +88,53 @@ function controls(own) {
   return { choose, act };
 }
 
-function draw() {
-  if (!visit) return;
-  const { name, path, key, choice, kept, busy, loaded, error } = visit;
-  const focused = document.activeElement;
-  const [title, { view }] = viewOf(visit);
-  render($("header"), frame(name));
-  const link = $("header").querySelector("[aria-current]");
-  if (link !== current) link?.scrollIntoView({ block: "nearest", inline: "center" });
-  current = link;
-  if (state.status) {
-    const width = Math.min(1170, Math.max(300, $("main").clientWidth - 58));
-    const { status, entries, ready } = state;
-    render($("main"), h("div", { class: "alarms" }, state.fault !== "" && h("p", { class: "alarm", role: "alert" }, state.fault),
-      !status.etcd_connected && name !== "world" && h("p", { class: "alarm held" }, `etcd is unreachable, so the health on this page is ${duration(status.state_age_s)} old. `, h("a", { href: "#/world" }, "See the current checks and the next step."))),
-      // The key replaces the elements of an earlier visit, and with them all text that the user typed.
-      h("div", { class: "view", "data-key": key }, [error instanceof NotFound ? notFound(error.message)
-        : view({ status, entries, ready, path, data: loaded?.data, choice, kept, busy, ...controls(visit), mayAct: mayAct(), width, stale: Boolean(state.fault) || Date.now() - dataTime() > 1000 * STALE_S })].flat(Infinity).filter(Boolean)));
-    // If rendering removed the focused element, move the focus to the heading, which describes the new content.
-    if (!focused.isConnected) $("main").querySelector("h1")?.focus({ preventScroll: true });
-    const count = status.incidents.length;
-    document.title = `${count ? `(${count}) ` : ""}${title} · ${status.nodes ? `${nodeName(status)} · ` : ""}gtm`;
-    say(`${headline(status.incidents)}. ${status.incidents[0]?.summary ?? ""}`);
-    render($("footer"), h("p", {}, `${nodeName(status)} ${status.version} · revision ${status.position} · plan ${status.digests.plan || "none yet"}`));
+function content(freshness) {
+  const { status, entries, ready } = state;
+  const { path, choice, kept, busy, loaded, error, missing } = visit;
+  const [title, { view, load, worksWithoutData }] = viewOf(visit);
+  if (missing) return notFound(missing);
+  if (!status || (load && freshness.isOverdue && !worksWithoutData)) {
+    return [h("h1", { tabindex: "-1" }, title), h("p", { class: "quiet" }, freshness.isOverdue ? "This view has no data. The page keeps trying." : "Loading…")];
+  }
+  const width = Math.min(1170, Math.max(300, $("main").clientWidth - 58));
+  try {
+    return view({ status, entries, ready, path, data: loaded?.data, choice, kept, busy, ...controls(visit), mayAct: mayAct(), width,
+      stale: freshness.word !== "live", grey: freshness.isGrey, overdue: freshness.isOverdue });
+  } catch (error) { // what the view drew earlier must not stay on the page
+    reportError(error);
+    return [h("h1", { tabindex: "-1" }, title), h("p", { class: "alarm" }, "This view could not be drawn. Reload the page.")];
   }
 }
 
-function freshness() {
-  const seconds = (Date.now() - dataTime()) / 1000;
-  const [tone, word] = !state.live ? ["off", "reconnecting"] : seconds > STALE_S || state.status?.etcd_connected === false ? ["stale", "stale"] : ["", "live"];
-  return h("span", { class: `live number ${tone}` }, word, state.status && ` · ${duration(seconds)} old`);
+function draw() {
+  if (!visit) return;
+  const freshness = assess(state, visit, Date.now());
+  const focused = document.activeElement;
+  drawnAs = appearance(freshness);
+  render($("header"), frame(freshness));
+  const link = $("header").querySelector("[aria-current]");
+  if (link !== current) link?.scrollIntoView({ block: "nearest", inline: "center" });
+  current = link;
+  // The key replaces the elements of an earlier visit, and with them all text that the user typed.
+  render($("main"), h("div", { class: "alarms" }, [notices(state, visit, freshness)].flat().filter(Boolean)),
+    h("div", { class: `view${freshness.isGrey ? " grey" : freshness.isFrozen ? " frozen" : ""}`, "data-key": visit.key }, [content(freshness)].flat(Infinity).filter(Boolean)));
+  // If rendering removed the focused element, move the focus to the heading, which describes the new content.
+  if (!focused.isConnected) $("main").querySelector("h1")?.focus({ preventScroll: true });
+  const { status } = state;
+  const incidents = (!freshness.isGrey && status?.incidents) || null;
+  document.title = [{ offline: "Offline", stale: "Stale" }[freshness.word], `${incidents?.length ? `(${incidents.length}) ` : ""}${viewOf(visit)[0]}`, status?.standalone && nodeName(status), "gtm"].filter(Boolean).join(" · ");
+  say(incidents ? `${headline(incidents)}. ${incidents[0]?.summary ?? ""}` : "");
+  render($("footer"), status && h("p", {}, `${serverName(status)} · ${status.version} · revision ${status.position} · plan ${status.digests.plan || "none yet"}`));
 }
 
-const frame = (selected) =>
+const appearance = ({ word, isGrey, isOverdue }) => [word, isGrey, isOverdue].join();
+const age = ({ word, dataAt, isOffline }) =>
+  (Boolean(state.status) || isOffline) && h("span", { class: `live number is-${word}` }, word, state.status && ` · ${duration((Date.now() - dataAt) / 1000)} old`);
+
+const frame = (freshness) =>
   h("div", { class: "bar" }, h("a", { class: "brand", href: "#/world" }, h("img", { src: "/dashboard/icon.svg", alt: "" }), "gtm"),
-    h("nav", { "aria-label": "Views" }, h("ul", {}, Object.entries(VIEWS).filter(([name]) => isOffered(name)).map(([name, [title]]) => h("li", {}, h("a", { href: `#/${name}`, "aria-current": name === selected && "page" }, title))))),
-    h("div", { class: "who" }, freshness(), h("span", {}, user.session.name),
+    h("nav", { "aria-label": "Views" }, h("ul", {}, Object.entries(VIEWS).filter(([name]) => isOffered(name)).map(([name, [title]]) => h("li", {}, h("a", { href: `#/${name}`, "aria-current": name === visit.name && "page" }, title))))),
+    h("div", { class: "who" }, age(freshness), h("span", {}, user.session.name),
       user.token && h("button", { class: "plain", type: "button", onclick: login.logOut }, "Log out")));
 
 // Announce the text to screen readers, but only when it changes.
@@ -151,10 +159,17 @@ function refresh(patient = true) {
   return running;
 }
 
+let latestLookId = 0;
+let settledLookId = 0;
+// Fetch the status, which all views share. Only its failure means that the server is gone.
 async function look(reader = api.reader(visit)) {
-  const looked = Date.now();
-  const status = await reader.status();
-  if (visit && looked >= state.looked) Object.assign(state, { status, looked });
+  const [lookId, lookedAt] = [++latestLookId, Date.now()];
+  const result = await reader.status().then((status) => ({ status, lookedAt, heardAt: Date.now(), fault: null }), (fault) => ({ fault }));
+  if (lookId < settledLookId) return;
+  settledLookId = lookId;
+  if (reader.signal.aborted) return;
+  if (result.fault?.status === 401) { login.expire(); return; }
+  Object.assign(state, result);
   draw();
 }
 
@@ -166,13 +181,12 @@ async function loadView(requestId) {
   try {
     const [data] = await Promise.all([load?.(reader, own.path, own.choice, draw), look(reader)]);
     if (isOutdated()) return null;
-    state.fault = "";
-    Object.assign(own, { loaded: { data, at: reader.oldest }, error: null });
+    Object.assign(own, { loaded: { data, at: reader.oldest, forecastAt: reader.oldestForecast }, error: null, missing: "" });
   } catch (error) {
     if (isOutdated()) return null;
     if (error.status === 401) return login.expire();
-    own.error = error;
-    state.fault = error instanceof NotFound ? "" : error.status ? error.message : away();
+    const isMissing = error instanceof NotFound || (error.status === 404 && own.path.length > 0);
+    Object.assign(own, isMissing ? { loaded: null, error: null, missing: error.message } : { error, missing: "" });
   }
   nextPoll = Date.now() + Math.max(POLL_MS, 4 * (Date.now() - began)); // a slow manager is asked less often
   return draw();
@@ -180,33 +194,47 @@ async function loadView(requestId) {
 
 // Fetch the decision log after the stream opens. The stream may deliver newer entries before the response arrives.
 async function log() {
-  const decisions = await api.get(`decisions?limit=${MAX_ENTRIES}`).catch(() => []);
+  const [own, earlier] = [stop, new Set(state.entries)];
+  const decisions = await api.get(`decisions?limit=${MAX_ENTRIES}`).catch(() => null);
+  if (!visit || own !== stop) return;
+  if (!decisions) { setTimeout(() => visit && own === stop && log(), POLL_MS); return; }
   const known = new Set(decisions.map((entry) => entry.id));
-  state.entries = [...state.entries.filter((entry) => !known.has(entry.id)), ...decisions].slice(0, MAX_ENTRIES);
+  state.entries = [...state.entries.filter((entry) => !earlier.has(entry) && !known.has(entry.id)), ...decisions].slice(0, MAX_ENTRIES);
   state.ready = true;
   draw();
 }
 
-function listen() {
+// Runs every second, and when the tab wakes up.
+function tick() {
   if (!visit) return;
-  render($("header"), frame(visit.name));
-  if (Date.now() - lastEventAt < SILENT_MS) {
-    // Signals and votes change without changing the plan.
-    if (!running && !document.hidden && Date.now() > nextPoll) refresh();
-    return;
+  const now = Date.now();
+  const freshness = assess(state, visit, now);
+  if (appearance(freshness) === drawnAs) render($("header"), frame(freshness)); else draw();
+  if (Math.abs(now - lastEventAt) > SILENT_MS) {
+    // Requests on dead connections would use up the few connections that a browser opens to one server.
+    if (freshness.isOffline) { visit.cancelRequests(); refresh(false); }
+    subscribe();
   }
-  Object.assign(state, { live: false, fault: away() });
-  if (Date.now() - lastEventAt > DEAD_MS) begin();
-  draw();
+  if (document.hidden) return;
+  // Signals and votes change without changing the plan.
+  if (!running && now > nextPoll) refresh();
+  else if (settledLookId === latestLookId && now - state.lookedAt > LOOK_MS) look();
 }
 
 function navigate() {
-  visit?.leave();
+  visit?.cancelRequests();
   visit = enter(location.hash);
 }
 
 function begin() {
   if (visit?.hash !== location.hash) navigate();
+  if (!state.status) state.heardAt = state.lookedAt = Date.now();
+  subscribe();
+  refresh(false);
+  draw();
+}
+
+function subscribe() {
   lastEventAt = Date.now();
   let plan = "";
   let last = 0;
@@ -214,11 +242,10 @@ function begin() {
   stop = api.follow({
     onState: (event) => {
       const now = Date.now();
-      lastEventAt = now;
-      state.live = true;
-      if (event.digests.plan === plan && now - last <= 4000) return;
+      lastEventAt = state.heardAt = now;
+      if (event.digests.plan === plan && now - last <= LOOK_MS) return;
       [plan, last] = [event.digests.plan, now];
-      if (running) look().catch(() => {});
+      if (running) look();
       refresh();
     },
     onEntry: (entry) => {
@@ -228,21 +255,18 @@ function begin() {
     },
     onReset: () => { state.entries = []; log(); },
     onLine: (live, closed) => {
-      state.live = live;
-      if (live) log(); else refresh(); // the refresh shows whether the manager responds at all
-      draw();
+      if (live) log(); else look(); // the response shows whether the server is gone
       if (closed) setTimeout(() => visit && login.start(), 2000);
     },
   });
-  refresh(false);
 }
 
 // Drop everything that the page has shown.
 function end() {
   stop();
-  visit?.leave();
+  visit?.cancelRequests();
   visit = null;
-  Object.assign(state, { status: null, entries: [], ready: false, fault: "" });
+  Object.assign(state, emptyState());
   document.title = "gtm";
   say("");
   render($("header"), h("div", { class: "bar" }, h("span", { class: "brand" }, h("img", { src: "/dashboard/icon.svg", alt: "" }), "gtm")));
@@ -262,5 +286,8 @@ addEventListener("resize", draw);
 // The URL fragment selects the view, so the skip link must not change it.
 document.querySelector(".skip").onclick = (event) => { event.preventDefault(); $("main").focus(); };
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
-setInterval(listen, 1000);
+// A frozen tab runs no timers, so it turns grey before it sleeps.
+document.addEventListener("freeze", () => { state.heardAt = lastEventAt = 0; draw(); });
+for (const event of ["resume", "visibilitychange"]) document.addEventListener(event, tick);
+setInterval(tick, 1000);
 login.watch({ begin, end });

@@ -33,7 +33,7 @@ function move({ kind, before, after }, name) {
   return h("span", {}, `${name} ${was} → `, h("strong", {}, `${is} % ${is > was ? "▲" : is < was ? "▼" : ""}`));
 }
 
-export function view({ data, entries, choice, choose, ready }) {
+export function view({ data, entries, choice, choose, ready, stale }) {
   const kind = choice.kind ?? "";
   const text = (choice.text ?? "").toLowerCase();
   const matches = entries.filter((entry) => (!kind || entry.kind === kind) && (!text || JSON.stringify(entry).toLowerCase().includes(text)));
@@ -48,7 +48,7 @@ export function view({ data, entries, choice, choose, ready }) {
       h("div", { class: "choices" },
         ["", ...Object.keys(KINDS)].map((kindName) => h("button", { type: "button", "aria-pressed": String(kind === kindName), onclick: () => choose({ kind: kindName }) }, KINDS[kindName] ?? "All")),
         h("label", {}, h("span", { class: "spoken" }, "Filter entries"), h("input", { type: "search", value: choice.text ?? "", placeholder: "service, cluster, reason", oninput: (event) => choose({ text: event.target.value }) }))),
-      matches.length ? h("ol", { class: "log" }, matches.slice(0, shown).map(entryLine)) : h("p", { class: "quiet" }, ready ? (entries.length ? "No entries match." : "Nothing has changed since this manager started.") : "Loading…"),
+      matches.length ? h("ol", { class: "log" }, matches.slice(0, shown).map(entryLine)) : h("p", { class: "quiet" }, ready ? (entries.length ? "No entries match." : "Nothing has changed since this manager started.") : stale ? "The log is unavailable." : "Loading…"),
       matches.length > shown && h("button", { type: "button", onclick: () => choose({ shown: shown + MORE }) }, `Show older entries (${matches.length - shown})`)),
   ];
 }

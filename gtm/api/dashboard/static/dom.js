@@ -31,20 +31,25 @@ export function render(parent, ...children) {
   patchChildren(parent, wanted);
 }
 
+// Each wanted node reuses the first old node of its kind, so a section that appears does not replace those after it.
 function patchChildren(old, wanted) {
-  const [before, after] = [[...old.childNodes], [...wanted.childNodes]];
-  after.forEach((node, index) => {
-    const present = before[index];
-    if (!present) old.append(node);
-    else if (isSame(present, node)) patch(present, node);
-    else present.replaceWith(node);
-  });
-  before.slice(after.length).forEach((node) => node.remove());
+  const unused = new Map();
+  for (const node of [...old.childNodes].reverse()) {
+    const kind = kindOf(node);
+    if (!unused.has(kind)) unused.set(kind, []);
+    unused.get(kind).push(node);
+  }
+  const pairs = [...wanted.childNodes].map((node) => [unused.get(kindOf(node))?.pop(), node]);
+  for (const node of [...unused.values()].flat()) node.remove();
+  let next = old.firstChild;
+  for (const [present, node] of pairs) {
+    if (present && present === next) next = next.nextSibling; else old.insertBefore(present ?? node, next);
+    if (present) patch(present, node);
+  }
 }
 
-function isSame(old, wanted) {
-  return old.nodeName === wanted.nodeName && (old.dataset?.key ?? "") === (wanted.dataset?.key ?? "");
-}
+const kindOf = (node) =>
+  `${node.nodeName} ${node.dataset?.key ?? (node.nodeName === "SECTION" ? node.getAttribute("aria-labelledby") ?? node.getAttribute("aria-label") : "")}`;
 
 function patch(old, wanted) {
   if (old.nodeType !== Node.ELEMENT_NODE) {

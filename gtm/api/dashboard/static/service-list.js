@@ -25,7 +25,7 @@ function sorted(rows, column, direction) {
   return rows.map((row) => [key(row), row]).sort(([a], [b]) => (a === null) - (b === null) || sign * ((a > b) - (a < b))).map(([, row]) => row);
 }
 
-export function view({ status, data, choice, choose }) {
+export function view({ status, data, choice, choose, stale }) {
   const { column = "health", direction = "ascending", text = "" } = choice;
   const all = data?.list ?? [];
   const wanted = text.trim().toLowerCase();
@@ -41,7 +41,7 @@ export function view({ status, data, choice, choose }) {
   const troubled = all.filter((row) => row.health !== "healthy").length;
   return [
     h("div", { class: "head" },
-      h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "Services"), h("p", { class: "quiet" }, data ? `${all.length - troubled} of ${all.length} services healthy` : "Loading…")),
+      h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "Services"), h("p", { class: "quiet" }, data ? `${all.length - troubled} of ${all.length} services ${stale ? "were " : ""}healthy` : "Loading…")),
       h("form", { role: "search", onsubmit: open }, h("label", {}, "Find a service or host", h("input", { type: "search", value: text, oninput: (event) => choose({ text: event.target.value }) })))),
     data && h("section", { class: "card", "aria-label": "Services" },
       !dnsOnly && all.length > 0 && all.every((row) => row.requests_per_s === null) && h("p", { class: "quiet" }, NO_SIGNALS),

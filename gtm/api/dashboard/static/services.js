@@ -11,6 +11,7 @@ import * as list from "/dashboard/service-list.js";
 import { memberList, mergeFlows, mergeRows, splitKey } from "/dashboard/sources.js";
 import { eventList, loadEvents, marksOf } from "/dashboard/timeline.js";
 import { responses, subsets, traffic } from "/dashboard/traffic.js";
+import { NotFound } from "/dashboard/visit.js";
 import { FEW, ageNote, colour, duration, few, groupBy, isDnsOnly, isSilent, mix, number, serviceHealth, sourceName, table, tag } from "/dashboard/words.js";
 
 const LISTED_EVENTS = 5;
@@ -20,7 +21,7 @@ export async function load(api, [namespace, name], choice) {
   if (!name) return list.load(api);
   const chosen = `${namespace}/${name}`;
   const rows = (await api.get(`services?find=${encodeURIComponent(chosen)}`)).filter((row) => row.service === chosen);
-  if (!rows.length) return { chosen };
+  if (!rows.length) throw new NotFound(`There is no service ${chosen}.`);
   const source = rows.some((row) => row.source === choice.source) ? choice.source : rows[0].source;
   const from = `from=${encodeURIComponent(source)}`;
   const [service, flows, lines, past, measured, checks, rollouts, events] = await Promise.all([
@@ -39,13 +40,12 @@ const affects = ({ services, clusters }, { chosen, service }) =>
 export function view(page) {
   const { status, path, data, choice, choose, entries } = page;
   if (!path[1]) return list.view(page);
-  const plan = data?.service?.plan;
+  const plan = data?.service.plan;
   const head = h("div", { class: "head" }, h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, path.slice(0, 2).join("/")),
     plan && h("p", { class: "quiet" }, serviceHealth(data.measured.summary.health, status), " ", plan.hosts.join(", ") || "no hosts in DNS", ` · DNS TTL ${plan.ttl_s} s`, plan.next_change_at === null ? "" : ` · next scheduled change in ${duration(plan.next_change_at - status.plan_time)}`,
       plan.hosts.length > 0 && [" · ", h("a", { href: `#/map/${data.chosen}` }, "Map and address lookup")])),
     plan && rangePicker(choice, choose));
   if (!data) return [head, h("p", { class: "quiet" }, "Loading…")];
-  if (!data.rows) return [head, h("p", {}, "This service does not exist.")];
   const marks = marksOf(data.events);
   const dnsOnly = isDnsOnly(status, status.clusters.filter((cluster) => cluster.name in plan.clusters));
   const split = h("section", { class: "card", "aria-labelledby": "shares" },

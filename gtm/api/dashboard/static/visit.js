@@ -17,17 +17,19 @@ function parse(hash) {
 let visits = 0;
 
 export function enter(hash) {
-  const stopper = new AbortController();
+  let stopper = new AbortController();
   return {
     ...parse(hash),
     hash,
     key: String(++visits),
     choice: {}, // the user's choices, changed with `choose`
     kept: {}, // whatever the view remembers between refreshes
+    enteredAt: Date.now(),
     loaded: null, // the latest result of the view's `load`, and its time
     error: null, // why the latest `load` failed
+    missing: "", // why the URL names nothing
     busy: false, // whether an action is in flight
-    signal: stopper.signal,
-    leave: () => stopper.abort(),
+    get signal() { return stopper.signal; },
+    cancelRequests() { stopper.abort(); stopper = new AbortController(); },
   };
 }

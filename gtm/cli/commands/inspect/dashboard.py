@@ -2,7 +2,6 @@
 """`gtm dashboard`: serves a fleet's dashboard on a loopback port."""
 
 import asyncio
-import secrets
 import signal
 from typing import Annotated
 
@@ -24,23 +23,12 @@ async def dashboard(
 
     Example: gtm dashboard --port 8083
     """
-    from aiohttp import web
+    from gtm.api.dashboard.proxy import serve_dashboard
 
-    from gtm.api.dashboard.proxy import proxy_application
-
-    token = secrets.token_urlsafe(32)
-    async with access.connect() as client:
-        session = await client.get("session")
-        application = proxy_application(client, token, session["name"])
-        runner = web.AppRunner(application, access_log=None, shutdown_timeout=0.5)
-        await runner.setup()
-        try:
-            await web.TCPSite(runner, "127.0.0.1", port).start()
-            stopped = asyncio.Event()
-            for stop_signal in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-                asyncio.get_running_loop().add_signal_handler(stop_signal, stopped.set)
-            emit(f"Dashboard: http://127.0.0.1:{runner.addresses[0][1]}/#token={token}\n")
-            emit("Press Ctrl-C to stop.\n")
-            await stopped.wait()
-        finally:
-            await runner.cleanup()
+    async with access.connect() as client, serve_dashboard(client, port) as link:
+        stopped = asyncio.Event()
+        for stop_signal in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
+            asyncio.get_running_loop().add_signal_handler(stop_signal, stopped.set)
+        emit(f"Dashboard: {link}\n")
+        emit("Press Ctrl-C to stop.\n")
+        await stopped.wait()

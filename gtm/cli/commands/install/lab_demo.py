@@ -121,9 +121,7 @@ def _print_introduction(round_trip_s: float, console: Console) -> None:
 async def _play_all(
     lab: Lab, chapters: tuple[DemoStep, ...], on_progress: Callable[[str], None], time_limit_factor: float
 ) -> tuple[list[StepResult], report.DemoRequestTimeline]:
-    # The first manager dies with eu.
-    dashboard_url = lab.dashboard_url(lab.topology.managers[-1])
-    _print(lambda console: console.print(f"\nDashboard: {dashboard_url}", soft_wrap=True))
+    _print(lambda console: console.print(f"\nDashboard: {lab.dashboard_link}", soft_wrap=True))
     observer = Observer(lab.paths, lab.topology)
     observer_task = asyncio.create_task(observer.run())
     runner = DemoRunner(lab, observer.observations, on_progress, failover_time_limit_factor=time_limit_factor)
