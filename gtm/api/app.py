@@ -82,7 +82,7 @@ def api_application(
     _add_health(application, manager, registry)
     application.router.add_get("/.gtm/ready", _ok)
     handlers = [
-        FleetHandlers(manager, history),
+        FleetHandlers(manager, history, traffic.summaries),
         traffic,
         Events(manager, decisions),
         TimelineReads(manager),

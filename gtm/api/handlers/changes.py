@@ -18,10 +18,10 @@ from gtm.api.auth.middleware import caller_of
 from gtm.api.handlers._forwarding import dry_run_on_peers, write_and_forward
 from gtm.api.handlers._intent import ChangeIntent
 from gtm.api.handlers._preview import PreviewResponse
-from gtm.api.handlers.fleet import documents_response
+from gtm.api.handlers.fleet import documents_response, lock_errors_of
 from gtm.api.http.conditional import require_if_match
 from gtm.api.http.progress import with_progress
-from gtm.api.http.responses import Forbidden, json_response, read_body
+from gtm.api.http.responses import Forbidden, error_response, json_response, read_body
 from gtm.api.http.route import declared_route
 from gtm.api.roles import Role, namespace_error, role_error, role_for_documents
 from gtm.control.errors import NotFound
@@ -35,7 +35,7 @@ from gtm.control.writes.gateway_check import deletion_errors
 from gtm.control.writes.name_removals import HeldEdit, edit_digest, find_name_removal
 from gtm.control.writes.override_switch import wait_for_latest_overrides
 from gtm.control.writes.plan_change import deletion_warnings, prepare_reload, prepare_text
-from gtm.control.writes.transactions import Actor, check_not_emptying, new_override_id, override_lock_errors
+from gtm.control.writes.transactions import Actor, check_not_emptying, new_override_id
 from gtm.control.writes.undone_versions import undone_resources
 from gtm.health.fleet import view_fleet
 from gtm.health.overrides import is_unexpired
@@ -52,6 +52,7 @@ from gtm.routing.guards.overrides import check_switch
 from gtm.routing.inputs.service import drainable_addresses, service_inputs_of
 from gtm.routing.simulation.impact import Outlook, forecast, forecast_for_services
 from gtm.routing.simulation.scenarios import with_override_changes
+from gtm.routing.simulation.verdict import forecast_verdict
 from gtm.runtime.supervision import log_and_suppress
 from gtm.store import keys
 from gtm.store.bulk.staging import FractionDoneCallback, no_progress
@@ -320,7 +321,9 @@ class ChangeHandlers:
         # Unknown ids have no scope, and must not select every scope on the peers.
         selectors = [selector] if body.cluster and (selector.scopes or not body.ids) else []
         if actor is None:
-            result = await _dry_run_here(self._manager, removed, ())
+            if (lock_errors := await lock_errors_of(self._manager)) is None:
+                return _not_submitted()
+            result = await _dry_run_here(self._manager, removed, (), lock_errors)
             peers = await dry_run_on_peers(self._manager, (), ids, selectors)
         else:
             result, store = {"removed": removed}, self._manager.store
@@ -548,19 +551,40 @@ async def dry_run_overrides(
     """Return the forecast and failed safety checks for removing the ids in `removed_ids` and setting
     `new_overrides`. The peers of `gtm up` check the removal of the overrides that match `selectors`.
     """
-    result = await _dry_run_here(manager, removed_ids, new_overrides)
+    if (lock_errors := await lock_errors_of(manager)) is None:
+        return _not_submitted()
+    result = await _dry_run_here(manager, removed_ids, new_overrides, lock_errors)
     return json_response({**result, **await dry_run_on_peers(manager, new_overrides, (), selectors)})
 
 
+def _not_submitted() -> web.Response:
+    text = "etcd is unreachable, so overrides cannot be changed. Nothing was submitted; see `gtm status`"
+    return error_response(503, "unavailable", [text])
+
+
 async def _dry_run_here(
-    manager: Manager, removed_ids: Sequence[str], new_overrides: Sequence[Override]
+    manager: Manager,
+    removed_ids: Sequence[str],
+    new_overrides: Sequence[Override],
+    lock_errors: Sequence[str],
 ) -> dict[str, object]:
-    world = manager.world
+    world, plan = manager.world, manager.plan
     failed_checks, outlook = await asyncio.to_thread(
         _check_and_forecast, world, removed_ids, new_overrides, plan_cache_of(manager)
     )
-    outlook = with_bound_services(outlook, manager.plan, (), _drained_clusters(new_overrides))
-    return {"refused": [*await override_lock_errors(manager.store), *failed_checks], "forecast": outlook}
+    outlook = with_bound_services(outlook, plan, (), _drained_clusters(new_overrides))
+    rejections = [*lock_errors, *failed_checks]
+    is_drain = not removed_ids and all(override.action is Action.DRAIN for override in new_overrides)
+    verdict = await asyncio.to_thread(
+        forecast_verdict,
+        outlook,
+        world,
+        plan,
+        is_current=manager.connected,
+        rejections=rejections,
+        action="drain" if is_drain else "change",
+    )
+    return {"refused": rejections, "forecast": msgspec.structs.replace(outlook, verdict=verdict)}
 
 
 def _drained_clusters(overrides: Sequence[Override]) -> set[str]:

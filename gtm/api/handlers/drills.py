@@ -4,6 +4,8 @@
 All roles can read and forecast. Running, aborting and stopping drills takes the operator role.
 """
 
+import asyncio
+
 import msgspec
 from aiohttp import web
 
@@ -33,6 +35,7 @@ from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey, OneBasedIndex
 from gtm.model.world import World
+from gtm.routing.simulation.verdict import forecast_verdict
 
 DrillPlanName = str
 """The name of a DrillPlan resource."""
@@ -137,7 +140,17 @@ class DrillReads:
         skipped = check_recovery(self._manager.world, scenario.spec, observer_of(self._manager))
         # `gtm drill plan --probe` sends these headers to the survivors.
         may_read_headers = bool(body.text) or _may_run_drills(caller_of(request))
+        verdict = await asyncio.to_thread(
+            forecast_verdict,
+            assessment.forecast.changes,
+            self._manager.world,
+            self._manager.plan,
+            is_current=self._manager.connected,
+            rejections=skipped + failed_checks,
+            action="drill",
+        )
         fields = {
+            "verdict": verdict,
             "scenario": assessment.scenario if may_read_headers else redact_scenario(assessment.scenario),
             "refusals": skipped + failed_checks,
             "final": skipped + unforceable,

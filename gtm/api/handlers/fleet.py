@@ -5,8 +5,9 @@
 """
 
 import asyncio
+import dataclasses
 import time
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 from functools import partial
@@ -27,6 +28,7 @@ from gtm.control.manager_protocol import Manager, plan_cache_of, resource_file_o
 from gtm.control.views import fleet
 from gtm.control.views.alerts import current_activity, tracker_of
 from gtm.control.views.client_answer import ServesAnswers, with_served_ttl
+from gtm.control.views.cluster_health import with_health
 from gtm.control.views.dates import date_of, plan_with_dates
 from gtm.control.views.flows import flows
 from gtm.control.views.local_answers import local_answer_alerts
@@ -39,10 +41,11 @@ from gtm.control.views.outage import (
 )
 from gtm.control.views.readiness import observer_of
 from gtm.control.views.share_history import ShareHistory
-from gtm.control.writes.transactions import overrides_lock_text
+from gtm.control.views.traffic import ServiceSummary
+from gtm.control.writes.transactions import override_lock_errors, overrides_lock_text
 from gtm.incidents.wording import alert_text
 from gtm.model.document import KINDS
-from gtm.model.errors import ConfigError
+from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.model.ids import ClusterName, RequestsPerSecond, ServiceKey, ServiceName, SourceName, UnixTime
 from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.plan import RoutingPlan, ServicePlan, Source, SourceKind
@@ -53,6 +56,7 @@ from gtm.recovery.plans.readiness.sites import with_bound_services, with_recover
 from gtm.routing import explain
 from gtm.routing.compute import PlanCache, replan
 from gtm.routing.explanation.distances import Distances, explained_plan
+from gtm.routing.guards.overrides import check_switch
 from gtm.routing.simulation import scenarios
 from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.routing.simulation.impact import (
@@ -63,6 +67,7 @@ from gtm.routing.simulation.impact import (
     load_by_cluster,
 )
 from gtm.routing.simulation.losses import AfterLoss, after_loss
+from gtm.routing.simulation.verdict import forecast_verdict
 from gtm.store.etcd.space import Database
 
 MAX_WHATIF_S = 3600.0
@@ -95,7 +100,13 @@ class WhatIf(msgspec.Struct, forbid_unknown_fields=True):
 class FleetHandlers:
     """Handlers that every authenticated caller can use."""
 
-    def __init__(self, manager: Manager, history: ShareHistory) -> None:
+    def __init__(
+        self,
+        manager: Manager,
+        history: ShareHistory,
+        service_summaries: Callable[[], Awaitable[list[ServiceSummary]]],
+    ) -> None:
+        self._service_summaries = service_summaries
         self._manager = manager
         self._history = history
         self._status_thread = ThreadPoolExecutor(1, "status")
@@ -155,7 +166,7 @@ class FleetHandlers:
         """Sum all reports on a dedicated thread, which delays no assignment and waits for no forecast."""
         loop = asyncio.get_running_loop()
         rows = await loop.run_in_executor(self._status_thread, fleet.cluster_views, world, plan)
-        return mark_stale_clusters(self._manager, rows)
+        return with_health(mark_stale_clusters(self._manager, rows), world, await self._service_summaries())
 
     async def clusters(self, _request: web.Request) -> web.Response:
         """List the clusters."""
@@ -267,7 +278,12 @@ class FleetHandlers:
             return await _stream_loss_forecasts(
                 request, world, lost_cluster_sets, demand, body.within_s, observer, etcd, cache
             )
-        return json_response(await asyncio.to_thread(_forecast, world, body, demand, observer, etcd, cache))
+        locked = await lock_errors_of(self._manager) if body.drain else []
+        if locked is None:
+            observer = dataclasses.replace(observer, is_current=False)
+        return json_response(
+            await asyncio.to_thread(_forecast, world, body, demand, observer, etcd, cache, locked or ())
+        )
 
     async def documents(self, request: web.Request) -> web.Response:
         """List the stored resources, optionally filtered by kind, namespace and name."""
@@ -280,6 +296,14 @@ class FleetHandlers:
     async def lock(self, _request: web.Request) -> web.Response:
         """Show who locked overrides and why. The value is empty if they are unlocked."""
         return json_response({"locked": await overrides_lock_text(self._manager.store)})
+
+
+async def lock_errors_of(manager: Manager) -> list[str] | None:
+    """Return the rejection that a lock on overrides causes, if any. Return None if etcd is unreachable."""
+    if manager.connected:
+        with suppress(StoreUnavailable):
+            return await override_lock_errors(manager.store)
+    return None
 
 
 async def documents_response(request: web.Request, world: World) -> web.Response:
@@ -386,24 +410,36 @@ def _forecast(
     observer: Observer,
     etcd: EtcdMembers | None = None,
     plan_cache: PlanCache | None = None,
+    lock_errors: Sequence[str] = (),
 ) -> fleet.ApiJsonObject:
+    planned = replan(plan_cache, world)
+    cache = planned.plan_cache
+
+    def lose_clusters(state: World) -> AfterLoss:
+        current = replan(cache, state)
+        return after_loss(state, current, body.without, is_store_reachable=observer.is_current, etcd=etcd)
+
     after = scenarios.with_demand(world, assumed_demand) if assumed_demand else world
     if body.cut:
         after = scenarios.without_links(after, body.cut)
-    for name in body.drain:
-        after = scenarios.with_drain(after, name)
-    planned = replan(plan_cache, world)
-    loss = after_loss(
-        after,
-        replan(planned.plan_cache, after),
-        body.without,
-        is_store_reachable=observer.is_current,
-        etcd=etcd,
-    )
+    rejections = list(lock_errors)
+    if drains := [scenarios.full_drain(after, name) for name in dict.fromkeys(body.drain)]:
+        rejections += check_switch(lose_clusters(after).world if body.without else after, (), drains, cache)
+        after = scenarios.with_override_changes(after, (), drains, cache)
+    loss = lose_clusters(after)
     outlook = forecast_from_baseline(forecast_baseline(world, planned.plan), loss.world, loss.plan)
     outlook = with_recoveries(outlook, fleet_readiness(after, observer).values(), body.without)
-    outlook = with_bound_services(outlook, planned.plan, body.without, body.drain)
-    result: fleet.ApiJsonObject = fleet.to_json_value(_with_detection(outlook, loss))
+    outlook = _with_detection(with_bound_services(outlook, planned.plan, body.without, body.drain), loss)
+    verdict = forecast_verdict(
+        outlook,
+        after,
+        planned.plan,
+        is_current=observer.is_current,
+        lost=body.without,
+        rejections=rejections,
+        action="drain",
+    )
+    result: fleet.ApiJsonObject = fleet.to_json_value(replace(outlook, verdict=verdict))
     return result
 
 
@@ -449,6 +485,10 @@ async def _stream_loss_forecasts(
         outlook = with_recoveries(outlook, readiness.values(), lost_clusters)
         outlook = with_bound_services(outlook, planned.plan, lost_clusters)
         outlook = _with_detection(outlook, after)
+        verdict = forecast_verdict(
+            outlook, world, planned.plan, is_current=observer.is_current, lost=lost_clusters
+        )
+        outlook = replace(outlook, verdict=verdict)
         loss = Loss(**{name: getattr(outlook, name) for name in Loss.__struct_fields__})
         return msgspec.json.encode("+".join(lost_clusters)) + b":" + msgspec.json.encode(loss)
 

@@ -24,7 +24,7 @@ from gtm.control.views.dns_rates import DnsRateTable
 from gtm.control.views.recent_changes import recent_changes_of
 from gtm.control.views.sampling import is_small_state, sampling
 from gtm.control.views.time_series import RETENTION_S
-from gtm.control.views.traffic import TrafficTable, services_in_outage
+from gtm.control.views.traffic import ServiceSummary, TrafficTable, services_in_outage
 from gtm.model.errors import ConfigError
 
 EVERY_S = 2.0
@@ -60,6 +60,10 @@ class TrafficReads:
         """List each service's health, request rate, errors and latency, the worst first."""
         rows = await self._update_and_read(lambda: self._traffic.services(request.query.get("find", "")))
         return json_response(*paginate(request, rows, lambda row: row.service))
+
+    async def summaries(self) -> list[ServiceSummary]:
+        """Return every service's summary, the worst first."""
+        return await self._update_and_read(self._traffic.services)
 
     async def service(self, request: web.Request) -> web.Response:
         """Show a service's planned and measured traffic by cluster, now and over time."""

@@ -4,6 +4,7 @@
 from msgspec import Struct
 
 from gtm.control.diagnostics.accepted_risks import AcceptedRisk
+from gtm.control.views.cluster_health import ClusterHealth
 from gtm.model.expiry import RootOutlook
 from gtm.model.ids import (
     BundleUrlOrOrigin,
@@ -78,6 +79,8 @@ class ClusterRow(Struct):
     """The number of healthy endpoints."""
     why: str
     """What the liveness means for traffic."""
+    health: ClusterHealth | None = None
+    """The cluster's overall health, as the dashboard shows it."""
     has_agent: bool = True
     """False if the cluster has only targets. `liveness` then says nothing about its health."""
     services_out: list[ServiceName] = []

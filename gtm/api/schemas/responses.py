@@ -12,6 +12,7 @@ from gtm.control.writes.name_removals import HeldEdit
 from gtm.drill.clients.plan import DrillClientPlan
 from gtm.drill.forecast import Forecast
 from gtm.drill.records import DrillScope, State
+from gtm.model.forecast_verdict import ForecastVerdict
 from gtm.model.forwarded_changes import PeerOutcome
 from gtm.model.ids import (
     AuditSequenceNumber,
@@ -130,6 +131,7 @@ class DrillForecast(Struct):
     clusters: list[str]
     """Clusters that would fail."""
     forecast: Forecast
+    verdict: ForecastVerdict
     refusals: list[FailedSafetyCheck]
     """The failed safety checks. Empty if the drill can start."""
     final: list[FailedSafetyCheck]

@@ -9,14 +9,39 @@ import typer
 from rich.console import Console
 from rich.text import Text
 
-from gtm.cli.output import EXIT_REFUSED, Output, make_grid, make_table, show
+from gtm.cli.output import EXIT_FAILED, EXIT_REFUSED, Output, make_grid, make_table, show
 from gtm.cli.render.areas import group_areas, merge_area_rows, name_sources
 from gtm.cli.watch import Row
+from gtm.model.forecast_verdict import ForecastResult, ForecastVerdict
 from gtm.model.impact import Impact, describe_impact
 from gtm.model.route_outcome import RouteOutcome, stored_outcomes
 
 MAX_ROWS = 40
 """The row limit of a table. JSON output has no limit."""
+_STYLES_AND_EXIT_CODES = {
+    ForecastResult.OK: ("green", 0),
+    ForecastResult.CAPACITY_UNKNOWN: ("", 0),
+    ForecastResult.CAVEAT: ("yellow", 0),
+    ForecastResult.FAILING: ("red", EXIT_FAILED),
+    ForecastResult.UNKNOWN: ("yellow", EXIT_FAILED),
+    ForecastResult.REJECTED: ("red", EXIT_REFUSED),
+}
+_NO_VERDICT = ForecastVerdict(
+    result=ForecastResult.UNKNOWN, summary="unknown: this manager is too old to give a verdict"
+)
+
+
+def _verdict_of(forecast: Row) -> ForecastVerdict:
+    return msgspec.convert(forecast.get("verdict", _NO_VERDICT), type=ForecastVerdict)
+
+
+def verdict_text(forecast: Row) -> Text:
+    verdict = _verdict_of(forecast)
+    return Text(verdict.summary, style=_STYLES_AND_EXIT_CODES[verdict.result][0])
+
+
+def exit_code_of(forecast: Row) -> int:
+    return _STYLES_AND_EXIT_CODES[_verdict_of(forecast).result][1]
 
 
 def show_impact(impact: Row, console: Console) -> None:
@@ -111,6 +136,8 @@ def show_whole_forecast(forecast: Row, console: Console, lost_clusters: Sequence
     show_addresses(forecast, console)
     show_problems(problems_of(forecast, forecast["impact"]), console)
     show_assumption(" and ".join(lost_clusters), forecast, console)
+    show_failed_checks(_verdict_of(forecast).rejections, console)
+    console.print(Text.assemble("Verdict: ", verdict_text(forecast)))
 
 
 def show_assumption(lost_clusters: str, forecast: Row, console: Console) -> None:
@@ -120,7 +147,7 @@ def show_assumption(lost_clusters: str, forecast: Row, console: Console) -> None
             make_grid(*((Text("not checked", style="yellow"), each) for each in unchecked[:MAX_ROWS]))
         )
         _print_truncation_note(unchecked, "unchecked hosts", console)
-    if assumption := forecast.get("assumption"):
+    if (assumption := forecast.get("assumption")) and _verdict_of(forecast).result != ForecastResult.UNKNOWN:
         has_gaps = any(forecast.get(kind) for kind in ("undetected", "outcomes", "bound", "recoveries"))
         subject = "the other services" if has_gaps else "DNS"
         console.print(f"Would {subject} leave {lost_clusters}? yes, {assumption}")
@@ -148,7 +175,8 @@ def show_dry_run(response: Row, output: Output, notes: Sequence[str] = ()) -> No
     def print_table(console: Console) -> None:
         show_whole_forecast(response["forecast"], console)
         show_drain_advice(response, console)
-        show_failed_checks(response["refused"], console)
+        if "verdict" not in response["forecast"]:
+            show_failed_checks(response["refused"], console)
         for line in (*notes, "nothing was changed"):
             console.print(line)
 

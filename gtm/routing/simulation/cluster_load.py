@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Computes the load that a plan puts on each cluster, beside the cluster's limit and capacity.
 
-Services whose demand or capacity is unknown are omitted.
+Services whose demand or capacity is unknown are omitted. A LOST cluster has no load, no capacity and no
+callers, and the requests that a plan still sends there are unserved.
 """
 
 from collections.abc import Mapping
@@ -12,7 +13,7 @@ import msgspec
 from gtm.health.fleet import view_fleet
 from gtm.health.rotation_status import AccessPath
 from gtm.model.ids import RequestsPerSecond, ServiceName
-from gtm.model.plan import Route, RoutingPlan, SourceKind
+from gtm.model.plan import Liveness, Route, RoutingPlan, SourceKind
 from gtm.model.reason import Reason
 from gtm.model.world import World
 from gtm.routing.eligibility import rotation_status
@@ -64,6 +65,10 @@ class PlanWithLoads(NamedTuple):
     loads_by_service: Mapping[str, PlannedServiceLoad]
 
 
+def lost_clusters_of(plan: RoutingPlan) -> set[str]:
+    return {name for name, verdict in plan.clusters.items() if verdict.liveness is Liveness.LOST}
+
+
 def plan_loads(
     world: World, plan: RoutingPlan, previous: PlanWithLoads | None = None
 ) -> dict[str, PlannedServiceLoad]:
@@ -71,7 +76,8 @@ def plan_loads(
 
     `previous` is the plan that this one was derived from. The loads of unchanged services are reused.
     """
-    previous_plans = previous.plan.services if previous is not None else {}
+    is_reusable = previous is not None and lost_clusters_of(previous.plan) == lost_clusters_of(plan)
+    previous_plans = previous.plan.services if previous is not None and is_reusable else {}
     demand = demand_of(world, previous.demand if previous is not None else None)
     unchanged = {
         key for key, service_plan in plan.services.items() if previous_plans.get(key) is service_plan
@@ -129,20 +135,22 @@ def _sum_service_loads(
     service: ServiceInputs, plan: RoutingPlan, rps_by_source: Mapping[str, float]
 ) -> PlannedServiceLoad:
     loads: dict[str, float] = dict.fromkeys(service.cluster_names, 0.0)
-    unrouted = 0.0
+    unrouted, lost = 0.0, lost_clusters_of(plan)
     for route in plan.services[str(service.key)].routes:
+        if route.source.kind is SourceKind.CLUSTER and route.source.name in lost:
+            continue
         rate = rps_by_source.get(str(route.source), 0.0)
         if not route.targets or (route.outcome and route.outcome.reason is Reason.UNREACHABLE_LAST_RESORT):
             unrouted += rate
             continue
         for target in route.targets:
-            if _is_unreachable_for_clients(service, route, target.cluster):
+            if target.cluster in lost or _is_unreachable_for_clients(service, route, target.cluster):
                 unrouted += rate * target.weight / 100
             else:
                 loads[target.cluster] += rate * target.weight / 100
     rates_per_endpoint = endpoint_rates(service, service.spec.capacity)
     clusters = tuple(
-        _cluster_load(service, name, load, rates_per_endpoint.get(name, 0.0))
+        _cluster_load(service, name, load, 0.0 if name in lost else rates_per_endpoint.get(name, 0.0))
         for name, load in sorted(loads.items())
     )
     return PlannedServiceLoad(

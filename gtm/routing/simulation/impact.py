@@ -14,6 +14,7 @@ import msgspec
 from msgspec.structs import asdict
 
 from gtm.health.fleet import view_fleet
+from gtm.model.forecast_verdict import ForecastVerdict
 from gtm.model.ids import RequestsPerSecond, Sentence, ServiceName
 from gtm.model.impact import Impact, Moved, StaleAnswers
 from gtm.model.plan import Route, RoutingPlan, SourceKind
@@ -23,7 +24,8 @@ from gtm.model.world import World
 from gtm.policy.costs.distance import RegionPairLookup, TrafficSource, round_trip_ms, traffic_sources
 from gtm.routing.answered_addresses import answered_targets
 from gtm.routing.compute import PlanCache, replan
-from gtm.routing.inputs.demand import demand_of, offered_load
+from gtm.routing.inputs.demand import CLUSTER, demand_of, offered_load
+from gtm.routing.simulation.cluster_load import lost_clusters_of
 from gtm.routing.simulation.failed_links import failed_link_outcomes
 from gtm.routing.simulation.plan_diff import (
     ClusterTotal,
@@ -70,11 +72,14 @@ class Outlook(Comparison, frozen=True, kw_only=True):
     bound: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
     """One sentence for each service that is bound to a lost or drained cluster. `outcomes`, `unserved` and
     `undetected` omit those that are lost with it."""
+    verdict: ForecastVerdict | msgspec.UnsetType = msgspec.UNSET
+    """Whether the fleet can take the loss or the change."""
 
 
 class Loss(msgspec.Struct, frozen=True, kw_only=True):
     """The forecast for one of several simulated failures, without per-service details."""
 
+    verdict: ForecastVerdict
     outcomes: tuple[Sentence, ...]
     """One sentence for each route that would be in panic or have no healthy cluster."""
     totals: tuple[ClusterTotal, ...]
@@ -140,11 +145,20 @@ def forecast_baseline(world: World, plan: RoutingPlan) -> ForecastBaseline:
 def forecast_from_baseline(baseline: ForecastBaseline, new_world: World, new_plan: RoutingPlan) -> Outlook:
     changes = compare_with_baseline(baseline.comparison, new_world, new_plan)
     outcomes = (*changes.failing_routes, *failed_link_outcomes(new_world, new_plan))
+    if gone := _lost_callers(baseline.comparison.current.plan):
+        outcomes = tuple(outcome for outcome in outcomes if outcome.source not in gone)
+        shares = tuple(share for share in changes.shares if share.source not in gone)
+        changes = msgspec.structs.replace(changes, shares=shares)
     return Outlook(
         **asdict(changes.with_outcomes(outcomes)),
         impact=compute_impact(baseline, new_world, new_plan, changes),
         addresses=tuple(_address_changes(baseline.comparison.current.plan, new_plan)) or msgspec.UNSET,
     )
+
+
+def _lost_callers(plan: RoutingPlan) -> set[str]:
+    """Return the sources inside LOST clusters. The plan has routes for them, but they send nothing."""
+    return {CLUSTER + name for name in lost_clusters_of(plan)}
 
 
 def _address_changes(before: RoutingPlan, after: RoutingPlan) -> Iterator[AddressChange]:
@@ -240,7 +254,7 @@ def _routes(plan: RoutingPlan) -> Iterator[tuple[str, Route]]:
 
 
 def _forecast_demand(world: World, plan: RoutingPlan) -> _ForecastDemand:
-    reported_demand = demand_of(world)
+    reported_demand, gone = demand_of(world), _lost_callers(plan)
     rates: dict[tuple[str, str], float] = {}
     if reported_demand:
         for service, service_plan in plan.services.items():
@@ -248,10 +262,12 @@ def _forecast_demand(world: World, plan: RoutingPlan) -> _ForecastDemand:
             rates |= {
                 (service, source): reported_rates.get(source, 0.0)
                 for source in map(_source_name, service_plan.routes)
+                if source not in gone
             }
     is_known = any(rates.values())
     if not is_known:
-        rates = {(service, _source_name(route)): 1.0 for service, route in _routes(plan)}
+        pairs = ((service, _source_name(route)) for service, route in _routes(plan))
+        rates = {pair: 1.0 for pair in pairs if pair[1] not in gone}
     return _ForecastDemand(
         rps_by_service_and_source=rates,
         is_known=is_known,

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from gtm.model.document import GlobalServiceSpec
 from gtm.model.ids import ServiceKey
 from gtm.model.persistent_map import Map
-from gtm.model.plan import RoutingPlan, SourceKind
+from gtm.model.plan import Liveness, RoutingPlan, SourceKind
 from gtm.model.vote import AddressVote, TargetVotes
 from gtm.model.world import World
 from gtm.routing.compute import ReplanResult
@@ -66,9 +66,14 @@ def after_loss(
     for name, dns_plan in verdict.dns_plans.items():
         callers = (route for route in services[name].routes if route.source.kind is SourceKind.CLUSTER)
         services[name] = replace(services[name], routes=(*dns_plan.client_routes(), *callers))
+    # A cluster without an agent is never recorded as LOST, but it serves nothing either.
+    clusters = {
+        name: replace(cluster, liveness=Liveness.LOST) if name in lost_clusters else cluster
+        for name, cluster in replanned.plan.clusters.items()
+    }
     return AfterLoss(
         after,
-        replace(replanned.plan, services=services),
+        replace(replanned.plan, services=services, clusters=clusters),
         tuple(describe_gaps(verdict.undetected)),
         verdict.assumption,
         verdict.unchecked_hosts,

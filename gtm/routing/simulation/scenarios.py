@@ -97,9 +97,9 @@ def mark_links_down(
     return world.evolve(cluster_ledgers=ledgers, vantages=vantages)
 
 
-def with_drain(world: World, cluster: str) -> World:
-    """Return the settled state after a cluster is fully drained."""
-    drain = Override(
+def full_drain(world: World, cluster: str) -> Override:
+    """Return an override that drains a cluster at once."""
+    return Override(
         cluster=cluster,
         action=Action.DRAIN,
         owner="whatif",
@@ -107,7 +107,11 @@ def with_drain(world: World, cluster: str) -> World:
         created_at=world.clock,
         step=1.0,
     )
-    return with_override_changes(world, (), [drain])
+
+
+def with_drain(world: World, cluster: str) -> World:
+    """Return the settled state after a cluster is fully drained."""
+    return with_override_changes(world, (), [full_drain(world, cluster)])
 
 
 def with_override_changes(
@@ -125,7 +129,7 @@ def with_override_changes(
             overrides = overrides.delete(name)
     for number, override in enumerate(added_overrides):
         complete = replace(override, created_at=world.clock, expires_at=None, step=1.0)
-        overrides = overrides.set(f"whatif-{number}", complete)
+        overrides = overrides.set(f"whatif-{override.cluster}-{number}", complete)
     if returning:
         ledgers = {key: _without_history(ledger, returning) for key, ledger in world.service_ledgers.items()}
         world = world.evolve(service_ledgers=Map(ledgers))

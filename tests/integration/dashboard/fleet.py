@@ -55,6 +55,13 @@ def steady() -> list[Put]:
     ]
     regions = RegionTable.model_validate({"metadata": {"name": "regions"}, "spec": {"pairs": pairs}})
     puts.append(Put(keys.document(regions.key), codec.encode(regions)))
+    for number, cluster in enumerate(CLUSTERS):
+        puts += _of_cluster(cluster, f"127.0.77.{number + 1}")
+    return [*puts, *services()]
+
+
+def services(rps_per_endpoint: float = 60) -> list[Put]:
+    puts = []
     for service in SERVICES:
         document = GlobalService.model_validate(
             {
@@ -62,13 +69,11 @@ def steady() -> list[Put]:
                 "spec": {
                     "hosts": [f"{service}.example.org"],
                     "ports": [{"name": "http", "port": 80, "protocol": "HTTP"}],
-                    "capacity": {"requestsPerSecondPerEndpoint": 60},
+                    "capacity": {"requestsPerSecondPerEndpoint": rps_per_endpoint},
                 },
             }
         )
         puts.append(Put(keys.document(document.key), codec.encode(document)))
-    for number, cluster in enumerate(CLUSTERS):
-        puts += _of_cluster(cluster, f"127.0.77.{number + 1}")
     return puts
 
 

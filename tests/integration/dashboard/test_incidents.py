@@ -6,14 +6,12 @@ import json
 import msgspec
 import pytest
 
-from gtm.control.views.fleet import cluster_views
 from gtm.model.vote import GatewayReachability, Vantage
-from gtm.routing.compute import compute_plan
 from gtm.store import codec, keys
 from gtm.store.protocol import Delete, Put
 from tests.integration.dashboard import fleet
 from tests.integration.dashboard.screen import check_accessibility
-from tests.support import single_active_fleet, targets
+from tests.support import targets
 from tests.support.browser import CHROMIUM
 from tests.support.checked_servers import Site
 from tests.support.ports import free_port
@@ -79,18 +77,6 @@ async def type_into(browser, selector, text):
     await browser.until(f"document.querySelector('{selector}')")
     await browser.run(f"document.querySelector('{selector}').focus()")
     await browser.ask("Input.insertText", text=text)
-
-
-async def test_a_site_with_only_replicas_is_down_only_if_they_do_not_respond(screen):
-    world = single_active_fleet.failing(single_active_fleet.fleet(), "eu", "us")
-    world = single_active_fleet.failing(world, "ap", reason="connect refused")
-    world = world.evolve(services=world.services.delete(targets.WEB))
-    rows = json.dumps(cluster_views(world, compute_plan(world)[0]))
-    await screen.show("services")
-    await screen.browser.run("void import('/dashboard/words.js').then((words) => { window.words = words; })")
-    await screen.browser.until("Boolean(window.words)")
-    shown = await screen.browser.run(f"{rows}.map((row) => [row.name, words.standing(row).word])")
-    assert dict(shown) == {"ap": "all down", "eu": "all down", "us": "passive"}
 
 
 async def test_a_gray_failure_shows_in_the_list_the_charts_and_the_graph(screen):
@@ -180,7 +166,7 @@ async def test_an_operator_drains_and_undrains_with_a_forecast(screen):
     await type_into(browser, "input[name=reason]", reason)
     await check_accessibility(browser)
     await click(browser, "Drain ap")
-    await browser.until_text(f"Drained by bob, “{reason}”")
+    await browser.until_text(f"Drain set by bob, “{reason}”")
     (stored,) = await screen.get("overrides")
     assert (stored["cluster"], stored["expires_at"] - stored["created_at"]) == ("ap", pytest.approx(900))
     await type_into(browser, "input[name=reason]", "done")

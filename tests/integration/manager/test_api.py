@@ -325,7 +325,7 @@ async def test_views_agree_with_each_other(stage: Stage, node: Node) -> None:
         each = await client.post("whatif", {"each": True}, heard=lines.append)
         assert set(each) == {"eu", "us"}
         assert sum(lines) == 2
-        names = {"outcomes", "totals", "unserved", "impact"} | forecast.keys() & {"route_outcomes"}
+        names = {"verdict", "outcomes", "totals", "unserved", "impact"} | forecast.keys() & {"route_outcomes"}
         assert each["eu"] == {name: forecast[name] for name in names}
         pairs = await client.post("whatif", {"each": True, "pairs": True})
         assert list(pairs) == ["eu", "us", "eu+us"]

@@ -229,7 +229,7 @@ async def test_the_api_shows_a_failing_partner_and_explains_its_service(tmp_path
     rows = await FederationReads(SimpleNamespace(bundle_statuses=lambda: statuses), manager).federations(
         request
     )
-    lines = await FleetHandlers(manager, None).explain(request)
+    lines = await FleetHandlers(manager, None, None).explain(request)
 
     assert [(row["state"], bool(row["alarm"])) for row in json.loads(rows.body)] == [("failing", True)]
     assert [line["text"] for line in json.loads(lines.body)] == [

@@ -2,7 +2,7 @@
 // The drain page: an operator sees the forecast and the safety checks, then drains or undrains a cluster.
 
 import { h, prose } from "/dashboard/dom.js";
-import { impact, outcome } from "/dashboard/whatif.js";
+import { impact, outcome, verdict } from "/dashboard/whatif.js";
 import { duration, few, standing, tag } from "/dashboard/words.js";
 
 const EXPIRIES = { 900: "15 minutes", 3600: "1 hour", 14400: "4 hours", 86400: "24 hours", "": "Never" };
@@ -10,20 +10,20 @@ const expiryOf = (choice) => choice.expiry ?? "3600";
 const drainsOf = (overrides, cluster) => overrides.filter((override) => override.cluster === cluster && override.action === "drain" && !override.service && override.remaining_s !== 0);
 
 // The demand forecast is only advice and can take seconds, so the form does not wait for it.
-let advice = {};
 function askAdvice(api, cluster, expiry, draw) {
   const path = `forecast/drain?cluster=${encodeURIComponent(cluster)}&for_s=${expiry || 86400}`;
+  const { advice = {} } = api.kept;
   if (advice.path === path && Date.now() < advice.until) return;
-  const entry = (advice = { path, until: Date.now() + 60000, forecast: advice.path === path ? advice.forecast : null });
+  const entry = (api.kept.advice = { path, until: Date.now() + 60000, forecast: advice.path === path ? advice.forecast : null });
   api.get(path).catch((error) => ({ error: error.message })).then((forecast) => { entry.forecast = forecast; draw(); });
 }
 
-function adviceText({ forecast }) {
+function adviceText({ forecast } = {}) {
   if (!forecast || forecast.error) return h("p", { class: "quiet" }, forecast ? prose(`No demand forecast: ${forecast.error}`) : "Forecasting demand…");
   const { until, services, skipped, warnings } = forecast;
   return [few(warnings.map((text) => h("p", { class: "alarm held" }, prose(text))), "warnings"),
     h("p", { class: "quiet" }, `Demand until ${new Date(until * 1000).toLocaleString([], { hour12: false })} was forecast for ${services} of ${services + skipped} services.`,
-      services > 0 && !warnings.length && " The other clusters can carry it.", skipped > 0 && " A forecast needs history and a declared capacity.")];
+      skipped > 0 && " A forecast needs history and a declared capacity.")];
 }
 
 // The forecast and the change use the same request. Undraining names the ids, so it cannot remove a drain that was not shown.
@@ -34,7 +34,12 @@ export async function load(api, [cluster], choice, draw) {
   const request = drains.length ? { ids: drains.map((drain) => drain.id), cluster, action: "drain" } : { cluster, action: "drain", for_s: Number(expiryOf(choice)) || null };
   if (!drains.length) askAdvice(api, cluster, expiryOf(choice), draw);
   const send = drains.length ? "remove" : "post";
-  return { drains, request, send, expiry: expiryOf(choice), preview: await api.seldom("overrides", { ...request, dry_run: true }, send) };
+  try {
+    return { drains, request, send, expiry: expiryOf(choice), preview: await api.seldom("overrides", { ...request, dry_run: true }, send) };
+  } catch (error) {
+    if (error.status !== 503) throw error;
+    return { unavailable: error.message };
+  }
 }
 
 export function view(page) {
@@ -43,17 +48,18 @@ export function view(page) {
   const head = h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "Drain or undrain a cluster"),
     h("p", { class: "quiet" }, "A drain moves a cluster's traffic to the other clusters in steps. The audit log records your name and reason."));
   if (!mayAct) return [head, h("p", {}, "Draining needs the operator role. ", h("a", { href: "#/whatif" }, "What if"), " shows the forecast without changing traffic.")];
-  const select = (event) => { location.hash = `#/drain/${encodeURIComponent(event.target.value)}`; choose({ refused: "" }); };
-  const state = cluster && standing(cluster, status.overrides);
+  const select = (event) => { location.hash = `#/drain/${encodeURIComponent(event.target.value)}`; };
+  const state = cluster && standing(cluster);
   return [head, h("section", { class: "card", "aria-label": "Drain" },
     h("div", { class: "head" }, h("label", {}, "Cluster", h("select", { name: "cluster", onchange: select }, h("option", { value: "" }, "Choose…"),
-      status.clusters.map((option) => h("option", { value: option.name, selected: option === cluster }, option.name, drainsOf(status.overrides, option.name).length ? " (drained)" : "")))),
+      status.clusters.map((option) => h("option", { value: option.name, selected: option === cluster }, option.name, drainsOf(status.overrides, option.name).length ? ` (${standing(option).word})` : "")))),
     cluster && tag(state.tone, state.word)),
-    cluster && (data ? change(name, page) : h("p", { class: "quiet" }, "Computing…")),
+    cluster && (data?.unavailable ? h("p", { class: "alarm", role: "alert" }, prose(data.unavailable)) : data ? change(name, page) : h("p", { class: "quiet" }, "Computing…")),
     choice.refused && h("p", { class: "alarm", role: "alert" }, prose(choice.refused)))];
 }
 
-function change(name, { data: { drains, request, send, expiry, preview }, choice, choose, act }) {
+function change(name, page) {
+  const { data: { drains, request, send, expiry, preview }, choice, choose, act, kept } = page;
   const verb = drains.length ? "Undrain" : "Drain";
   // The form stays disabled from its submission until the page shows the opposite action.
   const key = JSON.stringify([name, drains.map((drain) => drain.id)]);
@@ -68,10 +74,10 @@ function change(name, { data: { drains, request, send, expiry, preview }, choice
   };
   return [
     h("div", { class: "rows" },
-      drains.map((drain) => h("p", { class: "alarm idle" }, `Drained by ${drain.owner}, “${drain.reason}”, ${drain.remaining_s === null ? "until removed" : `${duration(drain.remaining_s)} left`}`)),
-      h("h2", {}, `Forecast: if ${name} is ${verb.toLowerCase()}ed`), impact(preview.forecast.impact), outcome(preview.forecast, []),
-      !drains.length && adviceText(advice),
-      preview.refused.map((text) => h("p", { class: "alarm" }, prose(text)))),
+      drains.map((drain) => h("p", { class: "alarm idle" }, `Drain set by ${drain.owner}, “${drain.reason}”, ${drain.remaining_s === null ? "until removed" : `${duration(drain.remaining_s)} left`}`)),
+      h("h2", {}, `Forecast: if ${name} is ${verb.toLowerCase()}ed`), verdict(preview.forecast.verdict, page),
+      impact(preview.forecast.impact), outcome(preview.forecast, preview.forecast.verdict),
+      !drains.length && adviceText(kept.advice)),
     h("form", { class: "choices", "data-key": key, onsubmit: submit },
       h("label", {}, "Reason", h("input", { name: "reason", required: true, pattern: ".*\\S.*", maxlength: 200 })),
       !drains.length && h("label", {}, "Expires after", h("select", { name: "expiry", onchange: (event) => choose({ expiry: event.target.value }) },

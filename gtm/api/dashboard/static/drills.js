@@ -3,7 +3,7 @@
 
 import { h, prose } from "/dashboard/dom.js";
 import { lines } from "/dashboard/lines.js";
-import { impact, outcome } from "/dashboard/whatif.js";
+import { impact, outcome, verdict } from "/dashboard/whatif.js";
 import { clock, duration, mix, number, sourceName, table, tag } from "/dashboard/words.js";
 
 const OUTCOMES = { passed: "good", running: "held", refused: "idle", interrupted: "held", aborted: "held" };
@@ -58,7 +58,7 @@ export function view(page) {
 const result = (outcome) => tag(OUTCOMES[outcome] ?? "bad", outcome);
 const seconds = (value) => (value === null || value === undefined ? "–" : `${Math.round(value * 10) / 10} s`);
 
-function next({ status, data, choice, choose, act }) {
+function next({ status, stale, data, choice, choose, act }) {
   const { judged, scenario, plans } = data;
   const current = judged && data.of === choice.scenario;
   const begin = (event) => {
@@ -72,9 +72,9 @@ function next({ status, data, choice, choose, act }) {
       status.clusters.filter((cluster) => cluster.state === "active").map(({ name }) => option(`drain:${name}`, `Drain ${name} in three steps, about two minutes`)))),
     choice.scenario && !current && h("p", { class: "quiet" }, "Computing…"),
     current && [
+      verdict(judged.verdict, { status, stale }),
       impact(judged.forecast),
-      outcome(judged.forecast.changes, []),
-      judged.refusals.map((text) => h("p", { class: "alarm held lines" }, prose(text))),
+      outcome(judged.forecast.changes, judged.verdict),
       h("form", { class: "choices", onsubmit: begin },
         h("label", {}, "Reason (saved in the report)", h("input", { name: "reason", required: true, maxlength: 200 })),
         h("button", { class: "main", disabled: judged.refusals.length > 0 }, `Start “${judged.scenario.title}”`)),

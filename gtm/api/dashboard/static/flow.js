@@ -8,8 +8,8 @@ import { FEW, age, isSilent, number, shorten, sourceName, standing } from "/dash
 const BAR = 9;
 
 // The bars on the right are clusters, or regions if there are many clusters.
-function gathered(flows, clusters, overrides) {
-  const clusterNodes = clusters.map((cluster) => ({ name: cluster.name, region: cluster.region, age: isSilent(cluster) && age(cluster), ...standing(cluster, overrides) }));
+function gathered(flows, clusters) {
+  const clusterNodes = clusters.map((cluster) => ({ name: cluster.name, region: cluster.region, age: isSilent(cluster) && age(cluster), ...standing(cluster) }));
   if (clusterNodes.length <= FEW) return { flows, targets: clusterNodes };
   const region = new Map(clusterNodes.map((cluster) => [cluster.name, cluster.region]));
   const targets = [...new Set(region.values())].sort().map((name) => {
@@ -70,8 +70,8 @@ function ribbon(left, right, link, x0, x1) {
   return `M${x0} ${f(a)}C${middle} ${f(a)} ${middle} ${f(b)} ${x1} ${f(b)}L${x1} ${f(b + to)}C${middle} ${f(b + to)} ${middle} ${f(a + from)} ${x0} ${f(a + from)}Z`;
 }
 
-export function flowPicture(all, clusters, overrides, width) {
-  const { flows, targets } = gathered(all, clusters, overrides);
+export function flowPicture(all, clusters, width) {
+  const { flows, targets } = gathered(all, clusters);
   const { known, links } = gather(flows);
   const narrow = width < 600;
   const [into, outOf] = [sum(links, "to"), sum(links, "from")];

@@ -3,13 +3,14 @@
 
 import { h, prose } from "/dashboard/dom.js";
 import { grouping, sourceCell } from "/dashboard/sources.js";
-import { duration, groupBy, isDnsOnly, number, table, tag } from "/dashboard/words.js";
+import { duration, few, groupBy, isDnsOnly, number, table, tag } from "/dashboard/words.js";
 
 const WAYS = { without: "is lost", drain: "is drained" };
-// Simulating the loss of each cluster takes minutes in a large fleet, so rows are streamed while the page is shown.
-const losses = { until: 0, busy: false, results: {}, count: 0, at: 0 };
+const TONES = { ok: "good", "capacity-unknown": "idle", caveat: "held", unknown: "held", failing: "bad", rejected: "bad" };
 
+// Simulating the loss of each cluster takes minutes in a large fleet, so rows are streamed while the page is shown.
 async function everyLoss(api, draw) {
+  const losses = (api.kept.losses ??= { until: 0, busy: false, results: {}, count: 0, at: 0 });
   if (losses.busy || Date.now() < losses.until) return;
   losses.busy = true;
   const began = Date.now();
@@ -20,61 +21,66 @@ async function everyLoss(api, draw) {
       isComplete = Object.keys(results).length === count;
       if (isComplete) losses.at = began;
       draw();
-      return location.hash.startsWith("#/whatif");
+      return true;
     });
   } finally {
     Object.assign(losses, { busy: false, until: isComplete ? Date.now() + api.REST * (Date.now() - began) : 0 });
   }
 }
 
+const activeNames = (status) => status.clusters.filter((cluster) => cluster.state === "active").map((cluster) => cluster.name);
+// A selected cluster may have been removed or renamed since.
+const selection = (choice, status) => (choice.gone ?? []).filter((name) => activeNames(status).includes(name));
+
 export async function load(api, _path, choice, draw) {
-  const gone = choice.gone ?? [];
-  const way = choice.way ?? "without";
   everyLoss(api, draw).catch(() => {}); // the page shell reports an unreachable manager
+  const [gone, way] = [selection(choice, await api.status()), choice.way ?? "without"];
   return { one: gone.length ? await api.seldom("whatif", { [way]: gone }) : null, gone, way };
 }
 
-export function view({ status, data, choice, choose }) {
-  const gone = choice.gone ?? [];
-  const way = choice.way ?? "without";
-  const names = status.clusters.filter((cluster) => cluster.state === "active").map((cluster) => cluster.name);
+export function view(page) {
+  const { status, data, choice, choose, kept } = page;
+  const [names, gone, way] = [activeNames(status), selection(choice, status), choice.way ?? "without"];
+  const { results = {}, count = 0, at = 0 } = kept.losses ?? {};
   const toggle = (name) => choose({ gone: gone.includes(name) ? gone.filter((other) => other !== name) : [...gone, name] });
+  const isLoaded = data?.one && data.gone.join() === gone.join() && data.way === way;
   return [
     h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "Forecast a cluster loss or drain"), h("p", { class: "quiet" }, "Forecasts use the same logic as live routing. They do not change traffic.")),
-    h("section", { class: "card", "aria-label": "Each cluster" }, verdicts(names, toggle, gone, isDnsOnly(status)),
-      losses.at > 0 && h("p", { class: "quiet small" }, `Computed from the state of ${duration((Date.now() - losses.at) / 1000)} ago.`),
-      names.some((name) => !losses.results[name]) && h("p", { class: "quiet" }, `Computing… ${losses.count > 20 ? `${Object.keys(losses.results).length} of ${losses.count} done` : ""}`)),
+    h("section", { class: "card", "aria-label": "Each cluster" }, lossTable(names.filter((name) => results[name]), results, page),
+      at > 0 && h("p", { class: "quiet small" }, `Computed from the state of ${duration((Date.now() - at) / 1000 + status.state_age_s)} ago.`),
+      names.some((name) => !results[name]) && h("p", { class: "quiet" }, `Computing… ${count > 20 ? `${Object.keys(results).length} of ${count} done` : ""}`)),
     h("section", { class: "card", "aria-labelledby": "chosen" },
       h("h2", { id: "chosen" }, gone.length ? `If ${gone.join(" and ")} ${gone.length > 1 ? WAYS[way].replace("is", "are") : WAYS[way]}` : "Choose clusters"),
       h("fieldset", { class: "choices" }, h("legend", { class: "spoken" }, "Clusters"), names.map((name) => h("button", { type: "button", "aria-pressed": String(gone.includes(name)), onclick: () => toggle(name) }, name)),
         h("select", { "aria-label": "Scenario", onchange: (event) => choose({ way: event.target.value }) }, Object.entries(WAYS).map(([key, text]) => h("option", { value: key, selected: key === way }, text)))),
-      gone.length > 0 && (data?.one && data.gone.join() === gone.join() && data.way === way ? [way === "drain" && slider(choice, choose), impact(data.one.impact), outcome(data.one, way === "without" ? gone : [], way === "drain" ? far(choice) : 1)] : h("p", { class: "quiet" }, "Computing…"))),
+      gone.length > 0 && (isLoaded
+        ? [verdict(data.one.verdict, page), way === "drain" && slider(choice, choose), impact(data.one.impact), outcome(data.one, data.one.verdict, way === "drain" ? far(choice) : 1)]
+        : h("p", { class: "quiet" }, "Computing…"))),
   ];
 }
 
-function verdictOf({ totals, unserved, outcomes, undetected = [], recoveries = [], bound = [] }) {
-  const missing = Object.values(unserved).reduce((sum, rate) => sum + rate, 0);
-  if (outcomes.length || missing > 0.5) return ["bad", missing > 0.5 ? `${number(missing)} requests/s exceed capacity` : "some traffic is not served"];
-  if (undetected.length) return ["bad", "DNS may keep returning the lost cluster"];
-  if (recoveries.length) return ["held", `needs the recovery of ${recoveries.map(({ plan }) => plan).join(", ")}`];
-  if (bound.length) return ["held", `${bound.length === 1 ? "1 bound service does" : `${bound.length} bound services do`} not move`];
-  if (!totals.some((row) => row.limit)) return ["idle", "all services stay available; capacity is unknown"];
-  const full = totals.filter((row) => row.limit && row.after > 0.9 * row.limit);
-  return full.length ? ["held", `${full.map((row) => row.cluster).join(", ")} nearly full`] : ["good", "enough capacity remains"];
-}
+// The server decides the verdict. It no longer holds once the page's data is out of date.
+const verdictTag = ({ result, summary }, { stale, status }) =>
+  (result !== "unknown" && (stale || !status.etcd_connected) ? tag("held", "unknown: this forecast is out of date") : tag(TONES[result], summary));
 
-const verdicts = (names, toggle, gone, dnsOnly) =>
-  table("Losing one cluster at a time", ["Lost cluster", "Result", ...(dnsOnly ? [] : ["Highest remaining utilization"]), h("span", { class: "spoken" }, "Details")], names.filter((name) => losses.results[name]).map((name) => {
-    const result = losses.results[name];
-    const fullest = result.totals.filter((row) => row.limit && row.cluster !== name).sort((a, b) => b.after / b.limit - a.after / a.limit)[0];
-    return [name, tag(...verdictOf(result)), ...(dnsOnly ? [] : [fullest ? `${fullest.cluster}: ${Math.round((100 * fullest.after) / fullest.limit)} % of its limit` : "no capacity declared, or no load reported"]),
-      h("button", { type: "button", class: "plain", "aria-label": `Details of losing ${name}`, onclick: () => gone.includes(name) || toggle(name) }, "Details")];
+export const verdict = (decided, page) =>
+  h("div", { class: "rows verdict" }, h("p", {}, verdictTag(decided, page)),
+    decided.rejections.length > 0 && [few(decided.rejections.map((text) => h("p", { class: "alarm lines" }, prose(text))), "failed safety checks"),
+      h("p", { class: "quiet" }, "The figures below show the effect of overriding the safety checks.")]);
+
+function lossTable(names, results, page) {
+  const dnsOnly = isDnsOnly(page.status);
+  return table("Losing one cluster at a time", ["Lost cluster", "Result", ...(dnsOnly ? [] : ["Highest remaining utilization"]), h("span", { class: "spoken" }, "Details")], names.map((name) => {
+    const fullest = results[name].totals.filter((row) => row.limit).sort((a, b) => b.after / b.limit - a.after / a.limit)[0];
+    return [name, verdictTag(results[name].verdict, page), ...(dnsOnly ? [] : [fullest ? `${fullest.cluster}: ${Math.round((100 * fullest.after) / fullest.limit)} % of its limit` : "unknown"]),
+      h("button", { type: "button", class: "plain", "aria-label": `Details of losing ${name}`, onclick: () => page.choose({ gone: [name], way: "without" }) }, "Details")];
   }));
+}
 
 // A drain reduces shares proportionally, so intermediate loads lie between the current and final loads.
 const far = (choice) => Number(choice.far ?? 100) / 100;
 const slider = (choice, choose) =>
-  h("label", {}, `Drain progress: ${Math.round(100 * far(choice))} %`, h("input", { type: "range", min: 0, max: 100, step: 5, value: 100, oninput: (event) => choose({ far: event.target.value }) }));
+  h("label", {}, `Drain progress: ${Math.round(100 * far(choice))} %`, h("input", { type: "range", min: 0, max: 100, step: 5, value: choice.far ?? 100, oninput: (event) => choose({ far: event.target.value }) }));
 
 // Summarize the traffic moved, the added latency, the egress cost and the clients with stale DNS answers.
 export function impact({ moved, added_ms, crossing_before, crossing_after, egress_before, egress_after, stale, over_limit }) {
@@ -95,21 +101,22 @@ const groupedChanges = (changes) => groupBy(changes, (row) => row.service).flatM
   return groupBy(rows, (row) => `${groupOf(row.source)} ${row.cluster}`).map(([, [row]]) => ({ ...row, source: groupOf(row.source) }));
 });
 
-export function outcome(result, lost, progress = 1) {
-  const totals = result.totals.filter((row) => !lost.includes(row.cluster)).map((row) => ({ ...row, after: row.before + progress * (row.after - row.before) }));
+// Show the problems, loads and weights of a forecast. A lost cluster has neither load nor a limit, and gets no gauge.
+export function outcome(result, { over_limit: overLimit, nearly_full: nearlyFull }, progress = 1) {
+  const totals = result.totals.filter((row) => row.limit || row.after).map((row) => ({ ...row, after: row.before + progress * (row.after - row.before) }));
   const most = Math.max(1, ...totals.flatMap((row) => [row.before, row.after, row.limit]));
   const wide = (value) => ({ width: `${(100 * value) / most}%` });
   const moved = groupedChanges(result.shares.filter((row) => row.before !== row.after));
   return h("div", { class: "rows" },
-    h("p", {}, tag(...verdictOf(result)), totals.length > 0 && h("span", { class: "quiet small" }, " Filled bar: forecast load. Line: current load. Full bar: limit.")),
     result.undetected?.map((text) => h("p", { class: "alarm" }, prose(text))),
     result.unchecked_hosts?.map((text) => h("p", { class: "quiet" }, `${text}.`)),
     result.assumption && h("p", { class: "quiet" }, `DNS fails over only ${result.assumption}.`),
     result.recoveries?.map(({ summary }) => h("p", { class: "alarm held" }, prose(summary))),
     result.bound?.map((text) => h("p", { class: "alarm held" }, text)),
     result.outcomes.map((text) => h("p", { class: "alarm" }, text)),
+    totals.length > 0 && h("p", { class: "quiet small" }, "Filled bar: forecast load. Line: current load. Full bar: limit."),
     totals.map((row) => {
-      const tone = row.limit && row.after > row.limit ? "bad" : row.limit && row.after > 0.9 * row.limit ? "held" : "";
+      const tone = overLimit.includes(row.cluster) ? "bad" : nearlyFull.includes(row.cluster) ? "held" : "";
       return h("div", { class: "gauge", "data-key": row.cluster },
         h("div", { class: "head" }, h("strong", {}, row.cluster), h("span", { class: "number small" }, `${number(row.before)} now → ${number(row.after)} after${row.limit ? `, limit ${number(row.limit)}` : ""} requests/s`)),
         h("div", { class: "track", "aria-hidden": "true" }, h("i", { class: "room", style: wide(row.limit || row.before) }), h("i", { class: `after ${tone}`, style: wide(row.after) }), h("i", { class: "now", style: wide(row.before) })));

@@ -61,55 +61,18 @@ export const sourceName = (source) => {
   return `services in ${name}`;
 };
 
-// The threshold is below 100 %, because a few endpoints are always restarting.
-const MOSTLY = 0.85;
-
 const MARKS = { good: "✓", held: "◐", bad: "✕", idle: "–" };
 export const tag = (tone, text) => h("span", { class: `tag ${tone}` }, h("span", { "aria-hidden": "true" }, MARKS[tone]), text);
 
 export const errors = (ratio) => (["bad", "held"].includes(errorTone(ratio)) ? tag(errorTone(ratio), percent(ratio)) : percent(ratio));
 export const HEALTH = { down: "bad", impaired: "bad", failing: "bad", recovering: "held", degraded: "held", healthy: "good" };
-// What a service's health says about the clusters that cause it.
-export const TROUBLE = {
-  impaired: "Requests fail or are slow here, although health checks pass.",
-  failing: "Requests fail here, although health checks pass.",
-  recovering: "Requests succeed here again, and traffic is returning.",
-};
 export const NO_SIGNALS = "No agent reports request rates, errors or latency for this selection.";
-
-// Without etcd, only the manager's own checks are current.
-function ownChecks({ own_checks: checks }) {
-  if (!checks) return { tone: "idle", word: "unknown", text: "This manager has no check result for the cluster." };
-  if (!checks.failed) return { tone: "idle", word: "reachable", text: "It passes this manager's own checks. The health of its endpoints is unknown." };
-  const text = `It fails ${checks.failed} of ${checks.passed + checks.failed} checks by this manager${checks.reason && `: ${checks.reason}`}.`;
-  return checks.passed ? { tone: "held", word: "degraded", text } : { tone: "bad", word: "unreachable", text };
-}
 
 export const serviceHealth = (health, status) => (status.etcd_connected ? tag(HEALTH[health], health) : tag("idle", `was ${health}`));
 
-// Describe a cluster's traffic state as a color tone, one word and a sentence.
-export function standing(cluster, overrides = []) {
-  const forced = overrides.find((override) => override.cluster === cluster.name && !override.service && override.remaining_s !== 0);
-  if (cluster.stale) {
-    const checked = ownChecks(cluster);
-    return forced ? { ...checked, text: `${checked.text} The ${forced.action} by ${forced.owner} stays in effect.` } : checked;
-  }
-  if (cluster.liveness === "LOST") return { tone: "bad", word: "LOST", text: "The agent is silent and witnesses cannot reach the cluster, so it is out of rotation." };
-  if (cluster.sides_out.length) return { tone: "bad", word: "unreachable", text: `No witness can reach its ${cluster.sides_out.join(" and ")} ${cluster.sides_out.length > 1 ? "listeners" : "listener"}.` };
-  if (forced && forced.action !== "weight") {
-    const word = { drain: "drained", "force-down": "forced down", "force-up": "forced up" }[forced.action];
-    return { tone: "idle", word, text: `By ${forced.owner}: ${forced.reason}` };
-  }
-  if (cluster.liveness === "STALE") return { tone: "held", word: "STALE", text: "The agent stopped reporting. Its last report stays in effect, and the cluster still gets traffic." };
-  if (cluster.state !== "active") return { tone: "idle", word: cluster.state, text: "The cluster gets no traffic." };
-  const expected = cluster.endpoints - (cluster.passive_replicas ?? 0);
-  if (cluster.endpoints && expected <= 0) return { tone: "good", word: "passive", text: "Its replicas respond, and another cluster is active." };
-  if (expected && !cluster.healthy) return { tone: "bad", word: "all down", text: "No endpoint is healthy." };
-  const [worst] = cluster.troubled ?? [];
-  if (worst) return { tone: "held", word: worst.health, text: TROUBLE[worst.health] };
-  if (cluster.healthy < MOSTLY * expected) return { tone: "held", word: "degraded", text: "Many of its endpoints are unhealthy." };
-  return { tone: "good", word: "healthy", text: `${cluster.why[0].toUpperCase()}${cluster.why.slice(1)}.` };
-}
+// The server's verdict on a cluster, as a color tone, a label and a sentence.
+const LEVELS = { ok: "good", warning: "held", critical: "bad", neutral: "idle" };
+export const standing = ({ health }) => ({ tone: LEVELS[health.level], word: health.label, text: health.summary });
 
 // Orange and pink come last, because on the map they could be taken for the red of a dead site.
 const COLOURS = ["c0", "c3", "c1", "c7", "c6", "c4", "c2", "c5"];

@@ -7,28 +7,26 @@ import { flowPicture } from "/dashboard/flow.js";
 import { activityList, headline, incidentList, singleActiveTable } from "/dashboard/incidents.js";
 import { mergeFlows, sourceCell } from "/dashboard/sources.js";
 import { eventList, loadEvents } from "/dashboard/timeline.js";
-import { FEW, TROUBLE, ageNote, duration, isDnsOnly, isSilent, number, standing, table, tag } from "/dashboard/words.js";
+import { FEW, ageNote, duration, isDnsOnly, isSilent, number, standing, table, tag } from "/dashboard/words.js";
 
 const RECENT_EVENTS = 4;
 const LISTED_ADDRESSES = 8;
 
 export async function load(api) {
-  const [flows, services, checks, events] = await Promise.all([
-    api.seldom("flows"), api.get("traffic?limit=100"), api.status().then((status) => (isDnsOnly(status) ? api.get(`checks?limit=${LISTED_ADDRESSES + 1}`) : [])), loadEvents(api, { limit: RECENT_EVENTS }),
+  const [flows, checks, events] = await Promise.all([
+    api.seldom("flows"), api.status().then((status) => (isDnsOnly(status) ? api.get(`checks?limit=${LISTED_ADDRESSES + 1}`) : [])), loadEvents(api, { limit: RECENT_EVENTS }),
   ]);
-  return { flows: mergeFlows(flows), checks, events, troubled: services.filter((row) => row.health in TROUBLE) };
+  return { flows: mergeFlows(flows), checks, events };
 }
 
-export function view({ status: reported, data, mayAct, width }) {
-  const troubledIn = ({ name }) => (data?.troubled ?? []).filter((row) => row.affected.includes(name));
-  const status = { ...reported, clusters: reported.clusters.map((cluster) => ({ ...cluster, troubled: troubledIn(cluster) })) };
+export function view({ status, data, mayAct, width }) {
   const flows = data?.flows ?? [];
   const many = status.clusters.length > FEW;
   const total = flows.reduce((sum, flow) => sum + (flow.requests_per_s ?? 0), 0);
   const hasDemand = flows.some((flow) => flow.requests_per_s !== null);
   const hasGateways = !isDnsOnly(status);
   const active = status.clusters.filter((cluster) => cluster.state === "active");
-  const well = active.filter((cluster) => standing(cluster, status.overrides).tone === "good").length;
+  const well = active.filter((cluster) => standing(cluster).tone === "good").length;
   const reached = active.filter((cluster) => cluster.own_checks?.passed).length;
   const health = status.etcd_connected ? `${well} of ${active.length} clusters healthy`
     : `Stored health is ${duration(status.state_age_s)} old${active.some((cluster) => cluster.own_checks) ? ` · ${status.name} reaches ${reached} of ${active.length} clusters` : ""}`;
@@ -47,17 +45,17 @@ export function view({ status: reported, data, mayAct, width }) {
       checkTable(data.checks.slice(0, LISTED_ADDRESSES))),
     h("section", { class: "card", "aria-labelledby": "flows" },
       h("div", { class: "head" }, h("h2", { id: "flows" }, many ? "Traffic flow by region" : "Traffic flow", !status.etcd_connected && " (last known)"), legend(status)),
-      flows.length ? flowPicture(flows, status.clusters, status.overrides, width) : h("p", { class: "quiet" }, !data ? "Loading…" : status.services ? "No traffic is routed to any cluster." : "No services are defined yet. Run gtm apply -f FILE"),
+      flows.length ? flowPicture(flows, status.clusters, width) : h("p", { class: "quiet" }, !data ? "Loading…" : status.services ? "No traffic is routed to any cluster." : "No services are defined yet. Run gtm apply -f FILE"),
       flows.length > 0 && h("p", { class: "quiet small" }, hasDemand ? "Widths show demand, split as planned. Demand is smoothed: it rises over 30 s and falls over 5 min."
         : "Widths show the planned split, with every source counted equally. No requests are measured."),
       flows.length > 0 && h("details", {}, h("summary", {}, "Show as a table"),
         table(`Planned share of each source's ${hasDemand ? "demand" : "traffic"}, by cluster`, ["Source", "Cluster", "Share", ...(hasDemand ? ["Requests/s (smoothed)"] : []), "Services"],
           largest(flows).map((flow) => [sourceCell(flow.source), flow.cluster, `${flow.share} %`, ...(hasDemand ? [flowRate(flow)] : []), String(flow.services)])))),
     h("section", { "aria-labelledby": "clusters", class: "lead" }, h("h2", { id: "clusters" }, "Clusters"),
-      h("div", { class: "grid" }, shown(status).map((cluster) => card(cluster, status.overrides, flows, mayAct))),
+      h("div", { class: "grid" }, shown(status).map((cluster) => card(cluster, flows, mayAct))),
       many && h("details", {}, h("summary", {}, `All ${status.clusters.length} clusters`), h("div", { class: "card" },
         table("Clusters", ["Cluster", "Region", "State", "Healthy endpoints", ...(hasGateways ? ["Gateways in rotation"] : [])], status.clusters.map((cluster) => {
-          const { tone, word } = standing(cluster, status.overrides);
+          const { tone, word } = standing(cluster);
           const endpoints = `${cluster.healthy} of ${cluster.endpoints}`;
           return [cluster.name, cluster.region, tag(tone, word), isSilent(cluster) ? h("span", { class: "old" }, endpoints, " ", ageNote(cluster)) : endpoints, ...(hasGateways ? [gatewayCount(cluster)] : [])];
         }))))),
@@ -88,17 +86,17 @@ const largest = (flows) => {
   return activeFlows.length > MAX_ROWS ? activeFlows.sort((a, b) => (b.requests_per_s ?? b.share) - (a.requests_per_s ?? a.share)).slice(0, MAX_ROWS) : activeFlows;
 };
 const WORST = ["bad", "held", "idle"];
-const shown = ({ clusters, overrides }) => {
+const shown = ({ clusters }) => {
   if (clusters.length <= FEW) return clusters;
-  const rank = (cluster) => WORST.indexOf(standing(cluster, overrides).tone);
+  const rank = (cluster) => WORST.indexOf(standing(cluster).tone);
   return clusters.filter((cluster) => rank(cluster) >= 0).sort((a, b) => rank(a) - rank(b)).slice(0, FEW);
 };
 
 const legend = (status) =>
   h("p", { class: "legend" }, [["good", "healthy"], ["held", isDnsOnly(status) ? "degraded" : "stale or degraded"], ["bad", status.etcd_connected ? "out of rotation" : "unreachable"], ["idle", isDnsOnly(status) ? "set by an operator" : "set by an operator, or old data"]].map(([tone, text]) => h("span", {}, h("i", { class: tone }), text)));
 
-function card(cluster, overrides, flows, mayAct) {
-  const { tone, word, text } = standing(cluster, overrides);
+function card(cluster, flows, mayAct) {
+  const { tone, word, text } = standing(cluster);
   const rate = flows.filter((flow) => flow.cluster === cluster.name).reduce((sum, flow) => sum + (flow.requests_per_s ?? 0), 0);
   const silent = isSilent(cluster);
   const details = [cluster.region, !silent && cluster.passive_replicas && `${cluster.passive_replicas} on standby`, cluster.has_agent && `${gatewayCount(cluster)} gateways in rotation`, !silent && rate && `${number(rate)} requests/s planned`];
@@ -108,6 +106,6 @@ function card(cluster, overrides, flows, mayAct) {
     silent ? ageNote(cluster) : cluster.endpoints > 0 && h("meter", { min: 0, max: cluster.endpoints, low: cluster.endpoints * 0.5, high: cluster.endpoints * 0.85, optimum: cluster.endpoints, value: cluster.healthy, "aria-label": `Healthy endpoints of ${cluster.name}` }),
     h("p", { class: "quiet small" }, details.filter(Boolean).join(" · ")),
     tone !== "good" && h("p", { class: "small" }, text),
-    cluster.troubled.slice(0, 3).map(({ service }) => h("a", { class: "small", href: `#/services/${service}` }, service)),
-    mayAct && h("p", { class: "small" }, h("a", { href: `#/drain/${encodeURIComponent(cluster.name)}` }, `${word === "drained" ? "Undrain" : "Drain"} ${cluster.name}…`)));
+    cluster.health.services.map((service) => h("a", { class: "small", href: `#/services/${service}` }, service)),
+    mayAct && h("p", { class: "small" }, h("a", { href: `#/drain/${encodeURIComponent(cluster.name)}` }, `${["draining", "drained"].includes(word) ? "Undrain" : "Drain"} ${cluster.name}…`)));
 }

@@ -24,10 +24,18 @@ from gtm.cli.output import (
     api_command,
     duration_s,
     fail,
+    make_grid,
     make_table,
     show,
 )
-from gtm.cli.render.forecasts import problems_of, show_assumption, show_problems, show_whole_forecast
+from gtm.cli.render.forecasts import (
+    exit_code_of,
+    problems_of,
+    show_assumption,
+    show_problems,
+    show_whole_forecast,
+    verdict_text,
+)
 from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import parse_duration
@@ -87,8 +95,9 @@ async def whatif(
     --at takes a delay (6h), the next time of day (18:00), or a date (2027-03-05T18:00+01:00), up to 7 days
     ahead. Times without an offset are UTC. Health, endpoints and overrides stay as they are now.
 
-    With --each or --pairs, the busiest clusters are simulated first. The command exits with 1 if a loss would
-    leave a service without a target or without enough capacity, or if time runs out.
+    The command exits with 1 if traffic would not be served, a limit would be exceeded, or the state is out of
+    date. It exits with 3 if a safety check would reject the drain. With --each or --pairs, the busiest
+    clusters are simulated first, and the command also exits with 1 if time runs out.
 
     Examples:
 
@@ -134,10 +143,12 @@ async def whatif(
     show(response, output, print_table)
     if is_sweep:
         _check_sweep(response, total, within)
+    if exit_code := max(map(exit_code_of, response.values() if is_sweep else [response]), default=0):
+        raise typer.Exit(exit_code)
 
 
 def _check_sweep(forecast_by_loss: dict[str, Row], scenario_count: int, time_limit: str) -> None:
-    """Exit with 1 if time ran out, or if a loss leaves a service without a target or enough capacity."""
+    """Exit with 1 if time ran out."""
     if len(forecast_by_loss) < scenario_count:
         message = (
             f"{scenario_count - len(forecast_by_loss)} of {scenario_count} losses "
@@ -147,8 +158,6 @@ def _check_sweep(forecast_by_loss: dict[str, Row], scenario_count: int, time_lim
             EXIT_FAILED,
             (f"{message}; the busiest clusters were simulated first. Allow more time with --within"),
         )
-    if any(changes["outcomes"] or changes["unserved"] for changes in forecast_by_loss.values()):
-        raise typer.Exit(EXIT_FAILED)
 
 
 def _count_losses(cluster_count: int, *, each_cluster: bool, each_pair: bool) -> int:
@@ -287,6 +296,11 @@ def _print_losses(forecast_by_loss: dict[str, Row], console: Console) -> None:
             for kind, description in problems_of(changes, changes["impact"])
         ]
     console.print(summary)
+    verdicts = (
+        (f"without {name.replace('+', ' and ')}", verdict_text(changes))
+        for name, changes in forecast_by_loss.items()
+    )
+    console.print(make_grid(*verdicts))
     show_problems(problems, console)
     for name, changes in forecast_by_loss.items():
         show_assumption(name.replace("+", " and "), changes, console)
@@ -303,8 +317,11 @@ _BUSIEST_COLUMNS = ("busiest after", "load", "limit", "unserved")
 
 def _busiest_cluster_cells(lost_clusters_label: str, forecast: Row) -> tuple[str, ...]:
     """Return the cells for the busiest remaining cluster and for the unserved requests."""
+    lost = lost_clusters_label.split("+")
     remaining = [
-        total for total in forecast["totals"] if total["cluster"] not in lost_clusters_label.split("+")
+        total
+        for total in forecast["totals"]
+        if total["cluster"] not in lost and (total["limit"] or total["after"])
     ]
     busiest = max(remaining, key=_utilization, default=None)
     unserved = sum(forecast["unserved"].values())

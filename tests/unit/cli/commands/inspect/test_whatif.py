@@ -34,6 +34,7 @@ def changes(load: float, *, unserved: float = 0, outcome: str = "") -> dict[str,
             {"cluster": "ap", "before": 0.0, "after": 0.0, "limit": 0.0},
             {"cluster": "us", "before": 200.0, "after": 2 * load, "limit": 320.0},
         ],
+        "verdict": {"result": "failing", "summary": "some traffic would have no healthy cluster"},
         "unserved": {"shop/web": unserved} if unserved else {},
         "impact": {"moved": {"percent": 12.5, "per_second": 80.0}, "over_limit": []},
     }
@@ -47,7 +48,8 @@ def test_losses_in_eighty_columns() -> None:
     lines = [line.rstrip() for line in out.getvalue().splitlines()]
     assert max(map(len, lines)) <= 80
     assert any(line.split() == ["eu", "12.5", "%", "us", "300/s", "320/s", "-"] for line in lines)
-    assert any(line.split() == ["eu", "and", "us", "12.5", "%", "ap", "0/s", "0/s", "80/s"] for line in lines)
+    assert any(line.split() == ["eu", "and", "us", "12.5", "%", "-", "-", "-", "80/s"] for line in lines)
+    assert "without eu and us  some traffic would have no healthy cluster" in lines
     assert any(line.startswith("without eu and us  no target: shop/web") for line in lines)
     assert any(line.startswith("without eu and us  no capacity: shop/web: 80/s") for line in lines)
 

@@ -1,0 +1,36 @@
+# SPDX-License-Identifier: Apache-2.0
+"""The verdict on a forecast. gtm.routing.simulation.verdict decides it, and every client only shows it."""
+
+from enum import StrEnum
+
+import msgspec
+
+from gtm.model.ids import ClusterName, Sentence
+
+
+class ForecastResult(StrEnum):
+    """`ok`: all traffic is served within the limits. `capacity-unknown`: every service stays available, but
+    its capacity or demand is unknown. `caveat`: a cluster is nearly full, a recovery plan must be run, or a
+    bound service does not move. `failing`: traffic is not served, or a limit is exceeded. `rejected`: a
+    safety check rejects the change. `unknown`: the state is out of date."""
+
+    OK = "ok"
+    CAPACITY_UNKNOWN = "capacity-unknown"
+    CAVEAT = "caveat"
+    FAILING = "failing"
+    REJECTED = "rejected"
+    UNKNOWN = "unknown"
+
+
+class ForecastVerdict(msgspec.Struct, frozen=True, kw_only=True):
+    """Whether the fleet can take a loss or a change."""
+
+    result: ForecastResult
+    summary: Sentence
+    """The result and its main cause, in a few words."""
+    rejections: tuple[Sentence, ...] = ()
+    """The failed safety checks. The forecast's figures then show the effect of forcing the change."""
+    over_limit: tuple[ClusterName, ...] = ()
+    """The clusters that would exceed a service's limit or a shared limit, even if they already do."""
+    nearly_full: tuple[ClusterName, ...] = ()
+    """The other clusters in which a service would use more than 90 % of its limit."""

@@ -1,0 +1,151 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Decides whether a forecast is safe, for the API, the CLI and the dashboard.
+
+Invariant: the result is `ok` only if the state is current, no safety check rejects the change, all traffic is
+served, and no limit is exceeded.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Iterator, Sequence
+
+from gtm.health.fleet import view_fleet
+from gtm.model.forecast_verdict import ForecastResult, ForecastVerdict
+from gtm.model.ids import ServiceKey
+from gtm.model.plan import Liveness, RoutingPlan
+from gtm.model.world import World
+from gtm.routing.inputs.cluster_limits import CeilingQuantity, ceiling_use_per_request, ceilings_of
+from gtm.routing.inputs.demand import CLUSTER, demand_of, offered_load
+from gtm.routing.simulation.cluster_load import lost_clusters_of
+from gtm.routing.simulation.impact import LIMIT_TOLERANCE, Outlook
+from gtm.routing.simulation.plan_diff import Comparison
+
+NEARLY_FULL = 0.9
+"""The fraction of a limit above which a cluster is nearly full."""
+_MAX_NAMES = 3
+
+_Finding = tuple[ForecastResult, str]
+
+
+def forecast_verdict(
+    forecast: Comparison,
+    world: World,
+    plan: RoutingPlan,
+    *,
+    is_current: bool,
+    lost: Collection[str] = (),
+    rejections: Sequence[str] = (),
+    action: str = "change",
+) -> ForecastVerdict:
+    """Return the verdict on a forecast that starts from `plan`.
+
+    `world` has the demand that the forecast assumes, and `is_current` says whether it follows etcd. `lost`
+    names the clusters whose loss is simulated. `rejections` are the safety checks that `action` fails.
+    """
+    over_limit = {load.cluster for load in forecast.loads if load.after > load.limit * LIMIT_TOLERANCE}
+    over_limit |= _over_shared_limits(forecast, world, plan, lost)
+    nearly_full = {load.cluster for load in forecast.loads if load.after > load.limit * NEARLY_FULL}
+    nearly_full -= over_limit
+
+    def findings() -> Iterator[_Finding]:
+        """Yield what applies, the deciding finding first."""
+        if not is_current:
+            yield ForecastResult.UNKNOWN, "unknown: etcd is unreachable, so the state is out of date"
+        if rejections:
+            yield ForecastResult.REJECTED, f"the {action} would be rejected"
+        yield from _outages(forecast)
+        if over_limit:
+            yield ForecastResult.FAILING, f"{_names(over_limit)} would be over the limit"
+        if silent := _silent_clusters_in_use(forecast, plan, lost):
+            yield ForecastResult.UNKNOWN, f"unknown: traffic needs {_names(silent)}, whose agent is silent"
+        yield from _caveats(forecast, nearly_full)
+        yield _capacity(forecast, plan)
+
+    result, summary = next(findings())
+    return ForecastVerdict(
+        result=result,
+        summary=summary,
+        rejections=tuple(rejections),
+        over_limit=tuple(sorted(over_limit)),
+        nearly_full=tuple(sorted(nearly_full)),
+    )
+
+
+def _outages(forecast: Comparison) -> Iterator[_Finding]:
+    if isinstance(forecast, Outlook) and forecast.undetected:
+        yield ForecastResult.FAILING, "DNS may keep returning the lost cluster"
+    if forecast.outcomes:
+        yield ForecastResult.FAILING, "some traffic would have no healthy cluster"
+    if forecast.unserved:
+        rate = max(1, round(sum(forecast.unserved.values())))
+        yield ForecastResult.FAILING, f"{rate} requests/s would exceed the capacity"
+
+
+def _caveats(forecast: Comparison, nearly_full: Collection[str]) -> Iterator[_Finding]:
+    if isinstance(forecast, Outlook):
+        if forecast.recoveries:
+            plans = _names([recovery.plan for recovery in forecast.recoveries])
+            yield ForecastResult.CAVEAT, f"needs the recovery of {plans}"
+        if forecast.bound:
+            count = len(forecast.bound)
+            yield ForecastResult.CAVEAT, f"{count} bound service{'s' if count > 1 else ''} would not move"
+    if nearly_full:
+        yield ForecastResult.CAVEAT, f"{_names(nearly_full)} would be nearly full"
+
+
+def _capacity(forecast: Comparison, plan: RoutingPlan) -> _Finding:
+    measured, total = len({load.service for load in forecast.loads}), len(plan.services)
+    if not measured:
+        return ForecastResult.CAPACITY_UNKNOWN, "all services stay available; capacity is unknown"
+    scope = f" for {measured} of {total} services; it is unknown for the rest" if measured < total else ""
+    return ForecastResult.OK, f"enough capacity remains{scope}"
+
+
+def _names(names: Collection[str]) -> str:
+    more = len(names) - _MAX_NAMES
+    return ", ".join(sorted(names)[:_MAX_NAMES]) + (f" and {more} more" if more > 0 else "")
+
+
+def _shares_after(
+    forecast: Comparison, plan: RoutingPlan, lost: Collection[str]
+) -> Iterator[tuple[str, str, str, int]]:
+    """Yield the service, source, cluster and percentage of each share that is in use after the change."""
+    gone = {CLUSTER + name for name in (*lost, *lost_clusters_of(plan))}
+    shares = {
+        (name, str(route.source), target.cluster): target.weight
+        for name, service in plan.services.items()
+        for route in service.routes
+        for target in route.targets
+    }
+    shares |= {(change.service, change.source, change.cluster): change.after for change in forecast.shares}
+    for (name, source, cluster), percent in shares.items():
+        if percent and source not in gone and cluster not in lost:
+            yield name, source, cluster, percent
+
+
+def _silent_clusters_in_use(forecast: Comparison, plan: RoutingPlan, lost: Collection[str]) -> set[str]:
+    """Return the STALE clusters that would get traffic. Their health and capacity are out of date."""
+    stale = {name for name, verdict in plan.clusters.items() if verdict.liveness is Liveness.STALE}
+    if stale.issubset(lost):
+        return set()
+    return stale.intersection(cluster for _, _, cluster, _ in _shares_after(forecast, plan, lost))
+
+
+def _over_shared_limits(
+    forecast: Comparison, world: World, plan: RoutingPlan, lost: Collection[str]
+) -> set[str]:
+    """Return the clusters that would exceed a limit that all their services share."""
+    if not forecast.loads or not (ceilings := ceilings_of(world, view_fleet(world))):
+        return set()
+    demand, resources = demand_of(world), world.global_services()
+    measured = {
+        name: (offered_load(demand, name), resources[ServiceKey.parse(name)].spec.capacity)
+        for name in {load.service for load in forecast.loads}
+    }
+    used = defaultdict[tuple[str, CeilingQuantity], float](float)
+    for name, source, cluster, percent in _shares_after(forecast, plan, lost):
+        if name in measured:
+            rates, capacity = measured[name]
+            rate = rates.get(source, 0.0) * percent / 100
+            for quantity in (CeilingQuantity.SERVED,) if source == CLUSTER + cluster else CeilingQuantity:
+                used[cluster, quantity] += rate * ceiling_use_per_request(capacity, quantity)
+    return {key[0] for key, ceiling in ceilings.items() if used[key] > ceiling * LIMIT_TOLERANCE}
