@@ -99,7 +99,7 @@ function content(freshness) {
   const width = Math.min(1170, Math.max(300, $("main").clientWidth - 58));
   try {
     return view({ status, entries, ready, path, data: loaded?.data, choice, kept, busy, ...controls(visit), mayAct: mayAct(), width,
-      stale: freshness.word !== "live", grey: freshness.isGrey, overdue: freshness.isOverdue });
+      stale: freshness.word !== "live", grey: freshness.isGrey, frozen: freshness.isFrozen, overdue: freshness.isOverdue });
   } catch (error) { // what the view drew earlier must not stay on the page
     reportError(error);
     return [h("h1", { tabindex: "-1" }, title), h("p", { class: "alarm" }, "This view could not be drawn. Reload the page.")];

@@ -19,7 +19,10 @@ export async function load(api) {
   return { flows: mergeFlows(flows), checks, events };
 }
 
-export function view({ status, data, mayAct, width }) {
+// The incidents and clusters come from the status, so they show even if `load` fails.
+export const worksWithoutData = true;
+
+export function view({ status, data, mayAct, width, grey, frozen, overdue }) {
   const flows = data?.flows ?? [];
   const many = status.clusters.length > FEW;
   const total = flows.reduce((sum, flow) => sum + (flow.requests_per_s ?? 0), 0);
@@ -28,10 +31,10 @@ export function view({ status, data, mayAct, width }) {
   const active = status.clusters.filter((cluster) => cluster.state === "active");
   const well = active.filter((cluster) => standing(cluster).tone === "good").length;
   const reached = active.filter((cluster) => cluster.own_checks?.passed).length;
-  const health = status.etcd_connected ? `${well} of ${active.length} clusters healthy`
+  const health = !frozen ? `${well} of ${active.length} clusters healthy`
     : `Stored health is ${duration(status.state_age_s)} old${active.some((cluster) => cluster.own_checks) ? ` · ${status.name} reaches ${reached} of ${active.length} clusters` : ""}`;
   return [
-    h("div", { class: "lead" },
+    grey ? h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "The current state is unknown"), h("p", { class: "quiet" }, "The last known state follows.")) : h("div", { class: "lead" },
       h("h1", { tabindex: "-1" }, headline(status.incidents), status.nodes?.some((node) => node.open_incidents) ? " on this node" : ""),
       h("p", { class: "quiet" }, `${health} · ${status.services} ${status.services === 1 ? "service" : "services"}`, total && status.etcd_connected ? ` · ${number(total)} requests/s of demand (smoothed${active.some(isSilent) ? ", without silent clusters" : ""})` : "",
         status.settled ? "" : " · changes in progress")),
@@ -45,7 +48,7 @@ export function view({ status, data, mayAct, width }) {
       checkTable(data.checks.slice(0, LISTED_ADDRESSES))),
     h("section", { class: "card", "aria-labelledby": "flows" },
       h("div", { class: "head" }, h("h2", { id: "flows" }, many ? "Traffic flow by region" : "Traffic flow", !status.etcd_connected && " (last known)"), legend(status)),
-      flows.length ? flowPicture(flows, status.clusters, width) : h("p", { class: "quiet" }, !data ? "Loading…" : status.services ? "No traffic is routed to any cluster." : "No services are defined yet. Run gtm apply -f FILE"),
+      flows.length ? flowPicture(flows, status.clusters, width) : h("p", { class: "quiet" }, !data ? (overdue ? "No data has arrived." : "Loading…") : status.services ? "No traffic is routed to any cluster." : "No services are defined yet. Run gtm apply -f FILE"),
       flows.length > 0 && h("p", { class: "quiet small" }, hasDemand ? "Widths show demand, split as planned. Demand is smoothed: it rises over 30 s and falls over 5 min."
         : "Widths show the planned split, with every source counted equally. No requests are measured."),
       flows.length > 0 && h("details", {}, h("summary", {}, "Show as a table"),
