@@ -214,6 +214,7 @@ async def test_every_view_fits_a_telephone_and_asks_nobody_else(screen: Screen) 
     await screen.store.commit([], [fleet.drill()])
     browser.requests.clear()
     choose_first = "document.querySelector('fieldset button').click()"
+    choose_drain = "document.querySelector('fieldset select').onchange({target: {value: 'drain'}})"
     await screen.show("world")
     await browser.size(360)
     for view, text in VIEWS.items():
@@ -221,6 +222,9 @@ async def test_every_view_fits_a_telephone_and_asks_nobody_else(screen: Screen) 
         await browser.until_text(text)
         if view == "whatif":
             await browser.run(choose_first)
+            await browser.until("document.querySelector('.gauge')")
+            assert await browser.run("document.documentElement.scrollWidth") <= 360
+            await browser.run(choose_drain)  # a loss that the witnesses would not detect changes no weight
             await browser.until_text("Weight changes")
         await browser.run("document.querySelectorAll('details').forEach((each) => { each.open = true; })")
         assert await browser.run("document.documentElement.scrollWidth") <= 360, view

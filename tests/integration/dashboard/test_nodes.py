@@ -24,7 +24,7 @@ async def test_the_dashboard_names_its_node_lists_the_peer_and_reports_a_missed_
             for up, name in ((second, NODE_B), (first, NODE_A)):
                 await Regions(up, {}).show(browser, "world")
                 await browser.until(f"{NODES}?.includes('synced')")
-                assert await browser.run("document.title") == f"Overview · {name} · gtm"
+                await browser.until(f"document.title === 'Overview · {name} · gtm'")
             second.file.write_text("kind: [")
             await browser.until(f"{NODES}.includes('1 incident')")
         await browser.until(f"{NODES}.includes('refused the connection')")

@@ -25,7 +25,7 @@ KEY = keys.rollout(ServiceKey("shop", "web"))
 
 async def click(browser, text):
     button = f"[...document.querySelectorAll('main button')].find(b => b.innerText === {json.dumps(text)})"
-    await browser.until(f"({button}.click(), true)")
+    await browser.until(f"!{button}.disabled && !{button}.click()")
 
 
 async def test_an_operator_controls_a_rollout_and_a_viewer_sees_why_it_failed(tmp_path):

@@ -62,19 +62,19 @@ function details(row, page) {
   return h("section", { class: "card", "aria-labelledby": "rollout", "data-key": row.name },
     h("div", { class: "head" }, h("h2", { id: "rollout" }, row.name, " ", phaseTag(row)),
       h("span", { class: "quiet small" }, `${row.service} from ${row.old.name} to ${row.new.name}`, row.run_id ? `, started by ${row.owner}${row.reason && `: ${row.reason}`}` : "")),
-    page.mayAct && controls(row, page.act),
+    page.mayAct && controls(row, page),
     row.stale && h("p", { class: "alarm held" }, "etcd is unreachable, so this is the last known state."),
     (tone === "held" || tone === "bad") && h("p", { class: tone === "bad" ? "alarm" : "alarm held" }, prose(row.message)),
     row.run_id ? [progress(row), waves(row), checks(row), events(row)] : null);
 }
 
-function controls(row, act) {
+function controls(row, { act, busy }) {
   const send = (verb, more) => (event) => {
     const reason = event.target.form.elements.reason.value.trim() || "requested on the dashboard";
     event.target.form.reset();
     act(`rollouts/${encoded(row.name)}/${verb}`, { reason, ...more });
   };
-  const button = (text, verb, more, main) => h("button", { type: "button", class: main && "main", "data-key": verb, onclick: send(verb, more) }, text);
+  const button = (text, verb, more, main) => h("button", { type: "button", class: main && "main", "data-key": verb, disabled: busy, onclick: send(verb, more) }, text);
   const run = { run_id: row.run_id };
   // Abort comes first, so that it keeps its place while the other buttons change. A run that has ended has no
   // button, because a click that was meant for Abort could restart it.
