@@ -13,6 +13,8 @@ from pathlib import Path
 from typing import Self
 
 from cryptography import x509
+from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
+from cryptography.hazmat.primitives.serialization import Encoding
 
 from gtm.identity.sources.svid_files import Identity, IdentityFiles
 from gtm.identity.spiffe_id import SpiffeId, allow_exactly, gateway_id, gateway_server_name
@@ -80,12 +82,36 @@ def server_ssl_context(
     presented. Each handshake uses the current SVID files. Raises ConfigError for invalid files.
     """
     verify = ssl.CERT_REQUIRED if require_client_certificate else ssl.CERT_OPTIONAL
-    return _RotatingContext(
-        files,
-        lambda identity: _configure_context(
-            identity, _new_server_context(), identity.bundle, authorizer, verify
-        ),
-    )
+
+    def build(identity: Identity) -> ssl.SSLContext:
+        context = _configure_context(identity, _new_server_context(), identity.bundle, authorizer, verify)
+        _complete_client_chains(context, identity)
+        return context
+
+    return _RotatingContext(files, build)
+
+
+def _complete_client_chains(context: ssl.SSLContext, identity: Identity) -> None:
+    """Use the server's own intermediates for a client that sends none.
+
+    Chromium sends intermediates only if the server names its CAs, which Python's `ssl` cannot do. An
+    intermediate must not become a trust anchor, so every chain then has to end in a self-signed CA of the
+    bundle. A bundle with another kind of CA needs partial chains, and its clients must send their own.
+    """
+    if not all(_is_self_signed(load_certificate(der)) for der in identity.bundle.x509_authorities):
+        return
+    context.verify_flags &= ~ssl.VERIFY_X509_PARTIAL_CHAIN
+    for certificate in x509.load_pem_x509_certificates(identity.chain_pem)[1:]:
+        if certificate.issuer != certificate.subject:
+            context.load_verify_locations(cadata=certificate.public_bytes(Encoding.DER))
+
+
+def _is_self_signed(certificate: x509.Certificate) -> bool:
+    try:
+        certificate.verify_directly_issued_by(certificate)
+    except (ValueError, TypeError, InvalidSignature, UnsupportedAlgorithm):
+        return False
+    return True
 
 
 def client_ssl_context(files: IdentityFiles, *, authorizer: PeerAuthorizer | None = None) -> ssl.SSLContext:

@@ -5,6 +5,7 @@ import asyncio
 import contextlib
 import ssl
 from collections.abc import AsyncIterator, Callable
+from dataclasses import replace
 from pathlib import Path
 
 import aiohttp
@@ -122,6 +123,31 @@ async def call(address: tuple[str, int], context: ssl.SSLContext, name: str | No
             writer.close()
             with contextlib.suppress(OSError):
                 await writer.wait_closed()
+
+
+def without_intermediates(shown: tuple[Path, Path]) -> tuple[Path, Path]:
+    leaf, end, _ = shown[0].read_text().partition("-----END CERTIFICATE-----\n")
+    shown[0].write_text(leaf + end)
+    return shown
+
+
+async def test_a_client_may_omit_the_intermediate_that_the_server_has(pki: LabPki) -> None:
+    shown = without_intermediates(bring(pki, "control", Leaf(uris=(GOOD,))))
+    async with serving(server_ssl_context(pki.manager())) as (address, _):
+        assert await call(address, careless_client(pki, shown)) == f"hello {GOOD}".encode()
+
+
+async def test_an_unrelated_ca_in_the_servers_chain_is_not_trusted(pki: LabPki) -> None:
+    shown, files = bring(pki, "other", Leaf(uris=(GOOD,))), pki.manager()
+    identity, other = files.load(), pki.root / "other"
+    extra = (other / "intermediate.pem").read_bytes() + (other / "root.pem").read_bytes()
+    padded = replace(identity, chain_pem=identity.chain_pem + extra)
+    files.current = lambda: padded
+    async with serving(server_ssl_context(files)) as (address, reached):
+        with contextlib.suppress(ssl.SSLError, ConnectionError):
+            assert await call(address, careless_client(pki, shown)) == b""
+        assert reached == []
+        assert await call(address, client_ssl_context(pki.agent("eu")))
 
 
 async def test_peers_with_authorized_identities_connect(pki: LabPki) -> None:
