@@ -15,6 +15,7 @@ from gtm.api.http.pagination import paginate
 from gtm.api.http.responses import json_response, read_body
 from gtm.api.roles import Caller, Role, namespace_error
 from gtm.control.drills import history
+from gtm.control.drills.aftermath import read_routing_after
 from gtm.control.drills.clients import plan_drill_clients
 from gtm.control.drills.kill_switch import start_blockers
 from gtm.control.drills.local_runner import InProcessDrills
@@ -118,8 +119,9 @@ class DrillReads:
         return json_response({**overview, "drills": rows}, status, headers)
 
     async def one(self, request: web.Request) -> web.Response:
-        """Show one drill, with its report once it has ended."""
+        """Show one drill. Once it has ended, also show its report and whether routing is back."""
         drill = await history.read_drill(self._manager.store, request.match_info["id"])
+        drill["routing"] = await read_routing_after(self._manager, drill)
         drill["state"]["began_at"] = self._manager.world.calendar.unix_time(drill["state"]["began_at"])
         return json_response(drill)
 

@@ -8,6 +8,7 @@ from typing import Literal
 
 from msgspec import Struct
 
+from gtm.control.drills.aftermath import RoutingAfterDrill
 from gtm.control.writes.name_removals import HeldEdit
 from gtm.drill.clients.plan import DrillClientPlan
 from gtm.drill.forecast import Forecast
@@ -120,6 +121,9 @@ class DrillWhole(Struct):
     """The drill's current or final state."""
     report: dict[str, object] | None
     """The report, or null until the drill ends. docs/reference/drill-report.schema.json is its schema."""
+    routing: RoutingAfterDrill | None
+    """Whether routing is back now. Null if the drill is running, was rejected, or has itself measured the
+    return."""
 
 
 class DrillForecast(Struct):

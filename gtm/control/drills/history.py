@@ -74,14 +74,16 @@ class DrillSummaryCache:
 
     async def overview(self, plan_time: float) -> ApiJsonObject:
         """The kill switch, the drill that runs at `plan_time`, all drills (latest first), and faults."""
-        running_id, chain_ends = await asyncio.gather(self._running_id(plan_time), self._read_chain_ends())
+        running_id, chain_ends = await asyncio.gather(
+            running_drill_id(self._store, plan_time), self._read_chain_ends()
+        )
         # Repeat if a drill began, ended or was pruned meanwhile, which would look like a missing record.
         while True:
             await self.refresh()
             summaries = self.summaries
             previous = running_id, chain_ends
             running_id, kill_switch_entry = await asyncio.gather(
-                self._running_id(plan_time), entry_at(self._store, STOP)
+                running_drill_id(self._store, plan_time), entry_at(self._store, STOP)
             )
             chain_ends = await self._read_chain_ends()
             if (running_id, chain_ends) == previous:
@@ -108,15 +110,17 @@ class DrillSummaryCache:
             "faults": check_links(links, *chain_ends),
         }
 
-    async def _running_id(self, plan_time: float) -> str:
-        lock = decode_entry(await entry_at(self._store, LOCK), DrillLock)
-        return lock.drill if lock is not None and lock.expires_at > plan_time else ""
-
     async def _read_chain_ends(self) -> list[bytes | None]:
         entries = await asyncio.gather(
             *(entry_at(self._store, key) for key in (HEAD, keys.DRILLS_CHECKPOINT))
         )
         return [entry.value if entry else None for entry in entries]
+
+
+async def running_drill_id(store: Store, plan_time: float) -> str:
+    """The ID of the drill that holds the lock, or "" if no drill does."""
+    lock = decode_entry(await entry_at(store, LOCK), DrillLock)
+    return lock.drill if lock is not None and lock.expires_at > plan_time else ""
 
 
 async def overview(store: Store, plan_time: float) -> ApiJsonObject:

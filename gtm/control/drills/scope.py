@@ -49,6 +49,11 @@ def trim_scope_for_storage(scope: DrillScope | None) -> DrillScope | None:
     return scope and replace(scope, services=scope.services[:_MAX_STORED_SERVICES])
 
 
+def stored_services(scope: DrillScope | None) -> tuple[str, ...] | None:
+    """Return the services of a stored scope, or None if the drill may involve others too."""
+    return scope.services if scope and len(scope.services) < _MAX_STORED_SERVICES else None
+
+
 def merge_scopes(stored: DrillScope | None, current: DrillScope | None) -> DrillScope | None:
     """Return the scope of a later phase, whose forecast lacks the traffic that has already moved."""
     if stored is None or current is None:

@@ -3,7 +3,9 @@
 
 import pytest
 
+from gtm.control.drills.aftermath import routing_after
 from gtm.control.drills.local_runner import InProcessDrillControl
+from gtm.drill.records import State
 from gtm.drill.restoration import unrestored_routes
 from gtm.drill.scenarios.parser import read_drill_scenario
 from gtm.model.document import Routing
@@ -27,6 +29,12 @@ class Drill(InProcessDrillControl):
     def set_healthy(self, cluster, count):
         self.fleet.store.put(keys.service_report(cluster, WEB), report(cluster, total=10, healthy=count))
         self.fleet.run(2)
+
+    def routing_after(self, outcome="aborted"):
+        scenario = self.spec.model_dump(mode="json", by_alias=True)
+        fields = {"title": "t", "owner": "a", "reason": "r", "began_at": 0, "wall_time_s": 0}
+        state = State(id="drill", outcome=outcome, clusters=self.spec.clusters, scenario=scenario, **fields)
+        return routing_after(state, self.fleet.world, self.fleet.plan)
 
     def drain_and_undrain(self, cluster):
         now = self.fleet.world.clock
@@ -67,3 +75,30 @@ async def test_after_killed_backends_a_spillover_may_end_but_not_start():
     assert await unrestored_routes(drill, drill.spec, healthy)
     drill.set_healthy("eu", 10)
     assert await unrestored_routes(drill, drill.spec, spilling) == []
+
+
+@pytest.mark.parametrize("routing", [NEAREST, Routing(strategy="weighted", weights={"eu": 90, "us": 10})])
+async def test_routing_is_back_after_an_abort_only_when_the_ramp_is_over(routing):
+    drill = Drill("fault: drain", "us", routing)
+    drill.drain_and_undrain("us")
+    assert drill.routing_after().state == "not-back"
+    assert "ramping up" in drill.routing_after().text
+    drill.fleet.run(120)
+    assert drill.routing_after().state == "back"
+    assert drill.routing_after("rollback-failed").state == "unknown"
+
+
+async def test_routing_is_not_back_while_the_drills_cluster_is_unhealthy():
+    drill = Drill("fault: kill, process: backend", "eu")
+    drill.set_healthy("eu", 0)
+    assert (
+        drill.routing_after().text
+        == "Routing is not back for shop/web: eu reports 0 of 10 endpoints healthy."
+    )
+
+
+async def test_a_switchover_is_never_reported_as_back():
+    drill = Drill("fault: drain", "eu")
+    fields = {"title": "t", "owner": "a", "reason": "r", "began_at": 0, "wall_time_s": 0}
+    state = State(id="drill", scenario={"method": [{"provider": {"fault": "switchover"}}]}, **fields)
+    assert routing_after(state, drill.fleet.world, drill.fleet.plan).state == "unknown"

@@ -7,6 +7,7 @@ import { impact, outcome, verdict } from "/dashboard/whatif.js";
 import { clock, duration, mix, number, sourceName, table, tag } from "/dashboard/words.js";
 
 const OUTCOMES = { passed: "good", running: "held", refused: "idle", interrupted: "held", aborted: "held" };
+const ROUTING = { back: "alarm idle", "not-back": "alarm", unknown: "alarm held" };
 const MAX_PROBES = 50;
 
 export async function load(api, [id], choice) {
@@ -14,7 +15,7 @@ export async function load(api, [id], choice) {
   const chosen = id || all.running || all.drills[0]?.id;
   const scenario = choice.scenario && wanted(choice.scenario, services);
   const [one, judged] = await Promise.all([
-    all.drills.some((drill) => drill.id === chosen) ? api.get(`drills/${encodeURIComponent(chosen)}`) : null,
+    chosen ? api.get(`drills/${encodeURIComponent(chosen)}`) : null,
     scenario && !all.running ? api.seldom("drills/forecast", scenario) : null,
   ]);
   return { all, one, plans, scenario, judged, of: choice.scenario };
@@ -36,15 +37,19 @@ export function view(page) {
   const { status, data, act, mayAct, choice } = page;
   const all = data?.all;
   const running = all?.drills.find((drill) => drill.id === all.running);
+  const shown = all?.drills.find((drill) => drill.id === data.one?.state.id);
+  // A link to an earlier drill stays on that drill, even while another one runs.
+  const isEarlier = running && shown !== running;
   const end = () => act(`drills/${encodeURIComponent(all.running)}/abort`, { reason: "requested on the dashboard" });
   return [
-    h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, running ? `“${running.title}” is running` : "Drills"),
+    h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, running && !isEarlier ? `“${running.title}” is running` : "Drills"),
       h("p", { class: "quiet" }, "A drill injects a failure and measures the response. ", h("code", {}, "gtm drill run FILE"), " supports more fault types. ", h("code", {}, "gtm drill panic-stop"), " stops all drills.")),
-    running && mayAct && h("p", {}, h("button", { type: "button", class: "main", onclick: end }, "Abort and restore")),
+    isEarlier && h("p", { class: "alarm held" }, h("a", { href: `#/drills/${encodeURIComponent(running.id)}` }, `“${running.title}” is running.`), " This page shows an earlier drill."),
+    running && !isEarlier && mayAct && h("p", {}, h("button", { type: "button", class: "main", disabled: page.busy || Boolean(data.one?.state.abort), onclick: end }, "Abort and restore")),
     choice.refused && h("p", { class: "alarm", role: "alert" }, prose(choice.refused)),
     all?.stopped && h("p", { class: "alarm held" }, `Drills are disabled: ${all.stopped}`),
     all?.faults.map((fault) => h("p", { class: "alarm" }, fault)),
-    data?.one && timeline(data.one, status.clusters.map((cluster) => cluster.name)),
+    data?.one && timeline(data.one, shown?.outcome, status.clusters.map((cluster) => cluster.name)),
     all && !running && mayAct && next(page),
     all && trend(all.drills, page.width),
     h("section", { class: "card", "aria-label": "All drills" }, !all ? h("p", { class: "quiet" }, "Loading…") : all.drills.length
@@ -61,9 +66,10 @@ const seconds = (value) => (value === null || value === undefined ? "–" : `${M
 function next({ status, stale, data, choice, choose, act }) {
   const { judged, scenario, plans } = data;
   const current = judged && data.of === choice.scenario;
-  const begin = (event) => {
+  const begin = async (event) => {
     event.preventDefault();
-    act("drills/start", { ...scenario, reason: new FormData(event.target).get("reason") });
+    const started = await act("drills/start", { ...scenario, reason: new FormData(event.target).get("reason") });
+    if (started) location.hash = `#/drills/${encodeURIComponent(started.id)}`;
   };
   const option = (value, text) => h("option", { value, selected: value === (choice.scenario ?? "") }, text);
   return h("section", { class: "card", "aria-labelledby": "next" }, h("h2", { id: "next" }, "Start a drill"),
@@ -81,13 +87,15 @@ function next({ status, stale, data, choice, choose, act }) {
     ]);
 }
 
-function timeline({ state, report }, clusters) {
+function timeline({ state, report, routing }, listedOutcome, clusters) {
   const measured = report?.shares ?? state.progress.shares ?? {};
   const counted = report?.requests;
   const { requests, failed } = counted?.total ? { requests: counted.total, failed: counted.lost + counted.failed } : state.progress;
   return h("section", { class: "card", "aria-labelledby": "drill" },
-    h("div", { class: "head" }, h("h2", { id: "drill" }, state.title, " ", report && result(report.outcome)), h("span", { class: "quiet small" }, `${state.owner}, ${clock(state.wall_time_s)}: ${state.reason}`)),
-    report ? summary(report) : state.abort && h("p", { class: "alarm" }, `Aborting: ${state.abort}`),
+    h("div", { class: "head" }, h("h2", { id: "drill" }, state.title, " ", result(report?.outcome ?? listedOutcome ?? "running")), h("span", { class: "quiet small" }, `${state.owner}, ${clock(state.wall_time_s)}: ${state.reason}`)),
+    report && summary(report),
+    listedOutcome === "running" && state.abort && h("p", { class: "alarm" }, `Aborting: ${state.abort}`),
+    routing && h("p", { class: ROUTING[routing.state], "data-key": "routing" }, prose(routing.text)),
     requests > 0 && !report?.summary?.length && h("p", {}, `${requests} requests, `, h("strong", { class: failed ? "down" : "up" }, `${failed} failed`)),
     requests === 0 && unsent(state),
     report?.expectations.length > 0 && table("Expectations", ["Check", "Expected", "Measured", "Passed"],
@@ -96,7 +104,7 @@ function timeline({ state, report }, clusters) {
     compared(state.forecast.shares ?? {}, measured, clusters, report));
 }
 
-// Reports stored before release 0.6.0 have only `why`.
+// A stored report may have only `why`.
 function summary({ outcome, why, summary: [verdict = why, ...sentences] = [] }) {
   return [
     verdict && verdict !== outcome && h("p", { class: "alarm held" }, prose(verdict)),
