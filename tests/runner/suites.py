@@ -94,7 +94,8 @@ _EXTENDED_JOBS = {
         *_files("integration/agent", "refused_filters task_failures callers"),
         *_files("integration/identity", "missing_users"),
     ],
-    "extended-dashboard": _files("integration/dashboard", "forecasts map incidents nodes recovery rollouts"),
+    "extended-dashboard": _files("integration/dashboard", "forecasts map incidents nodes recovery rollouts")
+    + _files("integration/dashboard", "drills login_methods"),
     "extended-dns": [
         *_files("integration/standalone", "check_agreement slow_peer load_on_sites drill_name_servers"),
         *_files("integration/standalone", "replace_often"),

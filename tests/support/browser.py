@@ -28,7 +28,7 @@ _FLAGS = (
     "--no-first-run",
     "--incognito",  # otherwise it blocks on an offer to save tokens
     "--hide-scrollbars",
-    "--host-resolver-rules=MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
+    "--host-resolver-rules=MAP *.gtm.internal 127.0.0.1, MAP * ~NOTFOUND, EXCLUDE 127.0.0.1",
 )
 
 _INTERRUPTED_BY_NAVIGATION = (
@@ -173,8 +173,8 @@ async def _control(address: str) -> AsyncIterator[Browser]:
 
 
 @asynccontextmanager
-async def open_browser(directory: Path) -> AsyncIterator[Browser]:
-    """Run Chromium with an empty profile in `directory`."""
+async def open_browser(directory: Path, home: Path | None = None) -> AsyncIterator[Browser]:
+    """Run Chromium with its profile in `directory`. It reads certificates from `.pki/nssdb` in `home`."""
     assert CHROMIUM is not None
     sandbox = ["--no-sandbox"] if os.getuid() == 0 else []  # the sandbox does not work as root
     process = await asyncio.create_subprocess_exec(
@@ -186,6 +186,7 @@ async def open_browser(directory: Path) -> AsyncIterator[Browser]:
         stdout=asyncio.subprocess.DEVNULL,
         stderr=asyncio.subprocess.DEVNULL,
         start_new_session=True,
+        env={**os.environ, "HOME": str(home)} if home else None,
     )
     try:
         async with aiohttp.ClientSession() as session:

@@ -42,6 +42,11 @@ frontend site
 
 def nginx(directory, certificate, directives=""):
     """Return a context manager that yields the port."""
+    return nginx_server(directory, certificate, f"{directives}\n    location / {{ return 200; }}")
+
+
+def nginx_server(directory, certificate, directives):
+    """Like `nginx`, but `directives` contains the locations."""
     port, config = free_port(), directory / "nginx.conf"
     paths = ("client_body", "proxy", "fastcgi", "uwsgi", "scgi")
     config.write_text(f"""
@@ -51,7 +56,6 @@ http {{
   server {{
     listen 127.0.0.1:{port} ssl;
     ssl_certificate {certificate}; ssl_certificate_key {certificate}; {directives}
-    location / {{ return 200; }}
   }}
 }}
 """)

@@ -113,8 +113,13 @@ class Authenticator:
             if caller is None:
                 raise Unauthenticated("the token is unknown or has expired; create one with `gtm token new`")
             return caller
+        if token.count(".") != 2:  # a signed JWT has three parts (RFC 7515 section 7.1)
+            other = " and is not a JWT from your identity provider" if self._oidc else ""
+            raise Unauthenticated(f"the token does not start with {PREFIX}{other}; copy the whole token")
         if self._oidc is None:
-            raise Unauthenticated("the token is not a gtm token, and api.oidc is not configured")
+            raise Unauthenticated(
+                "this server accepts no tokens from an identity provider; use a token from `gtm token new`"
+            )
         return await self._oidc.verify(token, time.monotonic())
 
     def _by_certificate(self, peer: SpiffeId) -> Caller:

@@ -58,7 +58,7 @@ class OidcVerifier:
         try:
             header = jwt.get_unverified_header(token)
         except jwt.PyJWTError as error:
-            raise Unauthenticated(f"the bearer token is neither a gtm token nor a JWT: {error}") from error
+            raise Unauthenticated("the token is damaged or is not a JWT; copy the whole token") from error
         if header.get("alg") not in ALGORITHMS:
             raise Unauthenticated(f"the token's algorithm {str(header.get('alg'))[:20]!r} isn't accepted")
         key = await self._key(str(header.get("kid", "")), monotonic_s)
@@ -73,8 +73,23 @@ class OidcVerifier:
                 options={"require": ["exp", "iss", "aud"]},
             )
         except (jwt.PyJWTError, NotImplementedError) as error:
-            raise Unauthenticated(f"the OIDC token is invalid: {error}") from error
+            raise Unauthenticated(self._describe_rejection(error)) from error
         return self._caller(claims)
+
+    def _describe_rejection(self, error: Exception) -> str:
+        issuer, audience = self._settings.issuer, self._settings.audience
+        match error:
+            case jwt.ExpiredSignatureError():
+                return f"the token has expired; get a new one from {issuer}"
+            case jwt.ImmatureSignatureError():
+                return f"the token is not valid yet; compare the clocks of this server and {issuer}"
+            case jwt.InvalidAudienceError():
+                return f"the token was issued for another application; get one for the audience {audience}"
+            case jwt.InvalidIssuerError():
+                return f"the token was not issued by {issuer}"
+            case jwt.InvalidSignatureError():
+                return "the token's signature is wrong; copy the whole token"
+        return f"the token is invalid: {error}"
 
     def _caller(self, claims: Mapping[str, object]) -> Caller:
         settings = self._settings
@@ -110,7 +125,8 @@ class OidcVerifier:
             return key
         if self._fetched_at is None:
             raise UpstreamError(
-                f"the keys of {self._settings.issuer} could not be fetched; see the manager's log"
+                f"the token was not checked, because the keys of {self._settings.issuer} could not be "
+                "fetched; see the manager's log"
             )
         raise Unauthenticated(f"the token is signed with a key that {self._settings.issuer} doesn't publish")
 

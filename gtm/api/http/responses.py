@@ -15,7 +15,15 @@ from aiohttp import web
 
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.identity.spiffe_id import SpiffeId
-from gtm.model.errors import ConfigError, GuardRefused, NotSaved, RecordError, StaleWrite, StoreUnavailable
+from gtm.model.errors import (
+    ConfigError,
+    GuardRefused,
+    NotSaved,
+    RecordError,
+    StaleWrite,
+    StoreUnavailable,
+    WireError,
+)
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 RequestBodyT = TypeVar("RequestBodyT", bound=msgspec.Struct)
@@ -101,6 +109,10 @@ def peer_of(request: web.Request) -> SpiffeId:
         return peer_spiffe_id_from_ssl(ssl_object)
     except PermissionError as error:
         hint = "present a client certificate of the control plane, or a token in Authorization: Bearer"
+        if isinstance(error.__cause__, WireError):
+            raise Unauthenticated(
+                f"the client certificate was rejected ({error.__cause__}); get a new one with `gtm ca issue`"
+            ) from error
         raise Unauthenticated(f"{error}; {hint}") from error
 
 
@@ -116,7 +128,7 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
     except ConfigError as error:
         return error_response(400, "invalid", list(error.faults), error.by_resource)
     except (Unauthenticated, Forbidden, RateLimited) as error:
-        return _access_error(error)
+        return _access_error(request, error)
     except GuardRefused as error:
         return error_response(409, "refused", str(error).splitlines(), error.by_resource)
     except StaleWrite:
@@ -136,11 +148,13 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
         return error_response(500, "internal", ["internal error; see the manager's log"])
 
 
-def _access_error(error: Unauthenticated | Forbidden | RateLimited) -> web.Response:
+def _access_error(request: web.Request, error: Unauthenticated | Forbidden | RateLimited) -> web.Response:
     """Return a 401, 403 or 429 response, with the headers that tell a client how to retry."""
     if isinstance(error, Unauthenticated):
         response = error_response(401, "unauthenticated", [str(error)])
-        response.headers["WWW-Authenticate"] = 'Bearer realm="gtm"'
+        # RFC 6750 section 3.1. Only this tells the dashboard that a proxy has added a token.
+        cause = ', error="invalid_token"' if "Authorization" in request.headers else ""
+        response.headers["WWW-Authenticate"] = f'Bearer realm="gtm"{cause}'
         # The certificate may have expired on this connection. A new one presents the renewed certificate.
         response.force_close()
     elif isinstance(error, RateLimited):

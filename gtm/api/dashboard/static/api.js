@@ -16,10 +16,13 @@ export class Refused extends Error {
 async function open(path, options = {}, bearer = token) {
   if (bearer === null) throw new Refused(401, ["logged out"]);
   const headers = { ...options.headers, ...(bearer && { Authorization: `Bearer ${bearer}` }) };
-  const response = await fetch(`/api/v1/${path}`, { credentials: "same-origin", ...options, headers });
+  const response = await fetch(`/api/v1/${path}`, { credentials: "same-origin", redirect: "manual", ...options, headers });
   if (response.ok) return response;
-  const value = await response.json().catch(() => ({}));
-  throw new Refused(response.status, value.error?.faults ?? [`HTTP ${response.status}`]);
+  const faults = (await response.json().catch(() => null))?.error?.faults;
+  // gtm never redirects. A proxy redirects to its login page, or rejects the request itself, once its session has ended.
+  const isProxyLogin = !faults && (response.type === "opaqueredirect" || [401, 403].includes(response.status));
+  const error = isProxyLogin ? new Refused(401, ["your session at the proxy in front of gtm has ended"]) : new Refused(response.status, faults ?? [`HTTP ${response.status}`]);
+  throw Object.assign(error, { isFromGtm: Boolean(faults), hadCredential: Boolean(response.headers.get("WWW-Authenticate")?.includes("invalid_token")) });
 }
 
 const requestJson = async (path, options) => (await open(path, options)).json();
@@ -100,10 +103,7 @@ async function members(path, body, onProgress, signal) {
   return null;
 }
 
-export async function whoIs(bearer) {
-  if (/[^ -~]/.test(bearer)) throw new Refused(401, ["the token has invalid characters; copy it again"]);
-  return (await open("session", { signal: AbortSignal.timeout(60000) }, bearer)).json();
-}
+export const whoIs = async (bearer) => (await open("session", { signal: AbortSignal.timeout(60000) }, bearer)).json();
 
 // Yield the fields of each server-sent event.
 async function* events(response) {

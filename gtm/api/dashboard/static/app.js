@@ -66,6 +66,10 @@ function viewOf({ name, path }) {
   return lengths.includes(path.length) ? [title, module] : NO_VIEW;
 }
 
+// The second click of a double-click can follow a fast response, and hit the button that has replaced the first one.
+let isRepeatedClick = false;
+addEventListener("click", (event) => { isRepeatedClick = event.detail > 1; }, true);
+
 // The functions that a view gets. They do nothing once their visit has ended.
 function controls(own) {
   const choose = (changes) => {
@@ -76,7 +80,7 @@ function controls(own) {
   };
   // Send one action at a time. The API validates it, and the view shows the error message. The result is the response, or null.
   const act = async (path, body, send = "post") => {
-    if (own !== visit || own.busy) return null;
+    if (own !== visit || own.busy || isRepeatedClick) return null;
     own.busy = true;
     draw();
     const [response, refused] = await api[send](path, body).then((value) => [value, missedPeers(value)], (error) => [null, error.message]);
@@ -168,7 +172,7 @@ async function look(reader = api.reader(visit)) {
   if (lookId < settledLookId) return;
   settledLookId = lookId;
   if (reader.signal.aborted) return;
-  if (result.fault?.status === 401) { login.expire(); return; }
+  if (result.fault?.status === 401) { login.expire(result.fault); return; }
   Object.assign(state, result);
   draw();
 }
@@ -184,7 +188,7 @@ async function loadView(requestId) {
     Object.assign(own, { loaded: { data, at: reader.oldest, forecastAt: reader.oldestForecast }, error: null, missing: "" });
   } catch (error) {
     if (isOutdated()) return null;
-    if (error.status === 401) return login.expire();
+    if (error.status === 401) return login.expire(error);
     const isMissing = error instanceof NotFound || (error.status === 404 && own.path.length > 0);
     Object.assign(own, isMissing ? { loaded: null, error: null, missing: error.message } : { error, missing: "" });
   }

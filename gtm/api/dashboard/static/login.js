@@ -5,7 +5,7 @@ import * as api from "/dashboard/api.js";
 import { h, prose, render } from "/dashboard/dom.js";
 import * as savedToken from "/dashboard/token.js";
 
-const LOGGED_OUT = "You are logged out: the token expired, or you logged out in another tab.";
+const LOGGED_OUT = "You are logged out: the session ended in another tab.";
 const $ = (id) => document.getElementById(id);
 
 // The session is null while nobody is logged in. The token is empty if a certificate or a proxy authenticates the user.
@@ -13,21 +13,37 @@ export const user = { session: null, token: "" };
 let page = null;
 let latestLoginId = 0;
 
-function showLogin(fault = "") {
+class InvalidToken extends Error {}
+const isFromProxy = (error) => error.status === 401 && !error.isFromGtm;
+const isRejection = (error) => error instanceof InvalidToken || (error.status < 500 && error.status !== 429);
+const causeOf = (error) => (isRejection(error) || error.isFromGtm ? error.message : "the server is unreachable, so your credentials were not checked");
+
+// End the session, and show a card with `content` in place of the dashboard.
+function showCard(fault, key, onsubmit, content) {
   api.useToken(null);
   latestLoginId++;
   Object.assign(user, { session: null, token: "" });
   page.end();
-  const enter = async (event) => {
-    event.preventDefault();
-    await logIn(new FormData(event.target).get("token").trim(), true).catch((error) => showLogin(error.message));
-  };
-  render($("main"), h("form", { class: "card login", onsubmit: enter }, h("h1", {}, "Log in"),
-    fault && h("p", { class: "alarm", role: "alert" }, fault),
+  render($("main"), h("form", { class: "card login", "data-key": key, onsubmit: (event) => { event.preventDefault(); onsubmit(event.target); } }, h("h1", {}, "Log in"),
+    h("div", { class: "alarms" }, fault !== "" && h("p", { class: "alarm", role: "alert" }, prose(fault))), content));
+}
+
+function showLogin(fault = "") {
+  const enter = (form) => logIn(new FormData(form).get("token").trim(), true).catch((error) =>
+    (isFromProxy(error) ? showReload : showLogin)(`Login failed: ${causeOf(error)}.`));
+  showCard(fault, "token", enter, [
     h("label", {}, "Token", h("input", { name: "token", type: "password", required: true, autocomplete: "current-password", autofocus: true })),
     h("button", { class: "main" }, "Log in"),
-    h("p", { class: "quiet small" }, prose(`Enter ${document.querySelector("meta[name=login-hint]").content}.`))));
+    h("p", { class: "quiet small" }, prose(`Enter ${document.querySelector("meta[name=login-hint]").content}.`))]);
+  // The token stays for another attempt, and pasting replaces it.
   $("main").querySelector("input").focus();
+  $("main").querySelector("input").select();
+}
+
+// No token helps if a proxy or a certificate authenticates the user. Only a new page load can lead to the proxy's login.
+function showReload(fault) {
+  showCard(fault, "reload", () => location.reload(), h("button", { class: "main" }, "Log in again"));
+  $("main").querySelector("button").focus();
 }
 
 // Logging out needs no server: the token exists only in the tabs.
@@ -36,14 +52,19 @@ export function logOut() {
   showLogin();
 }
 
-function reject(token, message) {
-  if (token && token === savedToken.current()) savedToken.clear();
-  showLogin(message);
+// Say why `token` was rejected. If it is empty, the credential was a certificate or a proxy's, or there was none.
+function reject(token, error, isNew = false) {
+  const fault = `${isNew || !(token || user.session) ? "Login failed" : "You are logged out"}: ${error.message}.`;
+  if (isFromProxy(error)) return showReload(fault);
+  if (!token) return user.session || error.hadCredential || error.status !== 401 ? showReload(fault) : showLogin();
+  if (token === savedToken.current()) savedToken.clear();
+  return showLogin(fault);
 }
 
 // Verify a token, and show the dashboard unless a logout or another login came in between.
 async function logIn(token, isNew) {
   const loginId = ++latestLoginId;
+  if (savedToken.fault(token)) throw new InvalidToken(savedToken.fault(token));
   let session;
   try {
     session = await api.whoIs(token);
@@ -70,20 +91,18 @@ export async function start(linkToken = takeLinkToken()) {
   try {
     await logIn(token, Boolean(linkToken));
   } catch (error) {
-    if (error.status === 401) {
-      reject(token, linkToken ? error.message : token && LOGGED_OUT);
-    } else if (error.status < 500) {
-      showLogin(error.message);
+    if (isRejection(error)) {
+      reject(token, error, Boolean(linkToken));
     } else {
       const loginId = latestLoginId;
       setTimeout(() => loginId === latestLoginId && start(linkToken), 2000);
-      if (!user.session) render($("main"), h("p", { class: "alarm held", role: "alert" }, "This manager is unreachable. Retrying…"));
+      if (!user.session) render($("main"), h("p", { class: "alarm held", role: "alert" }, prose(`Login failed: ${causeOf(error)}. Retrying…`)));
     }
   }
 }
 
 // The server has responded with 401 during a session.
-export const expire = () => reject(user.token, LOGGED_OUT);
+export const expire = (error) => reject(user.token, error);
 
 // `begin` is called after each login, and `end` before the login form is shown.
 export function watch({ begin, end }) {

@@ -26,6 +26,13 @@ function login() {
   return null;
 }
 
+// Return why a text cannot be a token, or "". A browser cannot even send most of these characters in a header.
+export function fault(text) {
+  if (/["'`«»‘-‟]/.test(text)) return "the token contains quotation marks; enter it without them";
+  if (/\s/.test(text)) return "the token contains a space; enter only the token itself";
+  return /[^!-~]/.test(text) ? "the token contains a special or invisible character; copy it again from its file" : "";
+}
+
 export const current = () => login()?.token ?? "";
 
 export function save(token) {
