@@ -33,4 +33,4 @@ class ForecastVerdict(msgspec.Struct, frozen=True, kw_only=True):
     over_limit: tuple[ClusterName, ...] = ()
     """The clusters that would exceed a service's limit or a shared limit, even if they already do."""
     nearly_full: tuple[ClusterName, ...] = ()
-    """The other clusters in which a service would use more than 90 % of its limit."""
+    """The other clusters whose load would exceed 90 % of the sum of their services' limits."""

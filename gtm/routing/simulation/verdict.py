@@ -43,7 +43,8 @@ def forecast_verdict(
     """
     over_limit = {load.cluster for load in forecast.loads if load.after > load.limit * LIMIT_TOLERANCE}
     over_limit |= _over_shared_limits(forecast, world, plan, lost)
-    nearly_full = {load.cluster for load in forecast.loads if load.after > load.limit * NEARLY_FULL}
+    # The planner fills a service's nearest cluster to its limit on purpose, so only the totals count here.
+    nearly_full = {total.cluster for total in forecast.totals if total.after > total.limit * NEARLY_FULL}
     nearly_full -= over_limit
 
     def findings() -> Iterator[_Finding]:
