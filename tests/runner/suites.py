@@ -95,7 +95,7 @@ _EXTENDED_JOBS = {
         *_files("integration/identity", "missing_users"),
     ],
     "extended-dashboard": _files("integration/dashboard", "forecasts map incidents nodes recovery rollouts")
-    + _files("integration/dashboard", "drills login_methods"),
+    + _files("integration/dashboard", "drills login_methods old_data"),
     "extended-dns": [
         *_files("integration/standalone", "check_agreement slow_peer load_on_sites drill_name_servers"),
         *_files("integration/standalone", "replace_often"),
@@ -104,7 +104,7 @@ _EXTENDED_JOBS = {
         *_files("integration/monitor", "ingress_traefik"),
     ],
     "extended-install": ["tests/install"],
-    "extended-e2e": _files("e2e", "intent drills ports log_levels"),
+    "extended-e2e": _files("e2e", "intent drills ports log_levels dashboard_link"),
 }
 _ORDINARY = _split(
     _DEFAULT_JOBS | _CPU_BOUND_JOBS | _SLOW_JOBS | _SPIRE_JOBS | _EXTENDED_JOBS,

@@ -219,9 +219,8 @@ function tick() {
     if (freshness.isOffline) { visit.cancelRequests(); refresh(false); }
     subscribe();
   }
-  if (document.hidden) return;
   // Signals and votes change without changing the plan.
-  if (!running && now > nextPoll) refresh();
+  if (!running && !document.hidden && now > nextPoll) refresh();
   else if (settledLookId === latestLookId && now - state.lookedAt > LOOK_MS) look();
 }
 
