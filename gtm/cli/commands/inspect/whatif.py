@@ -120,17 +120,17 @@ async def whatif(
         demand_file=demand,
         forecast_time=at,
     )
+    is_sweep = each_cluster or pairs
     body["within_s"] = time_limit_s = duration_s("--within", within)
     async with access.connect() as client:
         if "demand" in body:
             body["demand"] = await _with_full_names(client, body["demand"])
-        cluster_count = len(await client.get("clusters")) if each_cluster or pairs else 0
+        cluster_count = len(await client.get("clusters")) if is_sweep else 0
         total = _count_losses(cluster_count, each_cluster=each_cluster, each_pair=pairs)
         with _progress(total) as on_progress:
             response = await client.post(
                 "whatif", body, within_s=time_limit_s + EXTRA_TIMEOUT_S, heard=on_progress
             )
-    is_sweep = each_cluster or pairs
 
     def print_table(console: Console) -> None:
         if at:
@@ -141,23 +141,22 @@ async def whatif(
             show_whole_forecast(response, console, without or ())
 
     show(response, output, print_table)
-    if is_sweep:
-        _check_sweep(response, total, within)
-    if exit_code := max(map(exit_code_of, response.values() if is_sweep else [response]), default=0):
-        raise typer.Exit(exit_code)
+    _exit_unless_safe(list(response.values()) if is_sweep else [response], total, within)
 
 
-def _check_sweep(forecast_by_loss: dict[str, Row], scenario_count: int, time_limit: str) -> None:
-    """Exit with 1 if time ran out."""
-    if len(forecast_by_loss) < scenario_count:
+def _exit_unless_safe(forecasts: list[Row], scenario_count: int, time_limit: str) -> None:
+    """Exit with 1 if time ran out, or else with the code of the worst verdict."""
+    if len(forecasts) < scenario_count:
         message = (
-            f"{scenario_count - len(forecast_by_loss)} of {scenario_count} losses "
+            f"{scenario_count - len(forecasts)} of {scenario_count} losses "
             f"were not simulated within {time_limit}"
         )
         fail(
             EXIT_FAILED,
             (f"{message}; the busiest clusters were simulated first. Allow more time with --within"),
         )
+    if exit_code := max(map(exit_code_of, forecasts), default=0):
+        raise typer.Exit(exit_code)
 
 
 def _count_losses(cluster_count: int, *, each_cluster: bool, each_pair: bool) -> int:
