@@ -9,7 +9,7 @@ import typer
 from rich.console import Console
 from rich.text import Text
 
-from gtm.cli.output import EXIT_FAILED, EXIT_REFUSED, Output, make_grid, make_table, show
+from gtm.cli.output import EXIT_REFUSED, Output, make_grid, make_table, show
 from gtm.cli.render.areas import group_areas, merge_area_rows, name_sources
 from gtm.cli.watch import Row
 from gtm.model.forecast_verdict import ForecastResult, ForecastVerdict
@@ -18,13 +18,13 @@ from gtm.model.route_outcome import RouteOutcome, stored_outcomes
 
 MAX_ROWS = 40
 """The row limit of a table. JSON output has no limit."""
-_STYLES_AND_EXIT_CODES = {
-    ForecastResult.OK: ("green", 0),
-    ForecastResult.CAPACITY_UNKNOWN: ("", 0),
-    ForecastResult.CAVEAT: ("yellow", 0),
-    ForecastResult.FAILING: ("red", EXIT_FAILED),
-    ForecastResult.UNKNOWN: ("yellow", EXIT_FAILED),
-    ForecastResult.REJECTED: ("red", EXIT_REFUSED),
+_STYLES = {
+    ForecastResult.OK: "green",
+    ForecastResult.CAPACITY_UNKNOWN: "",
+    ForecastResult.CAVEAT: "yellow",
+    ForecastResult.FAILING: "red",
+    ForecastResult.UNKNOWN: "yellow",
+    ForecastResult.REJECTED: "red",
 }
 _NO_VERDICT = ForecastVerdict(
     result=ForecastResult.UNKNOWN, summary="unknown: this manager is too old to give a verdict"
@@ -37,11 +37,11 @@ def _verdict_of(forecast: Row) -> ForecastVerdict:
 
 def verdict_text(forecast: Row) -> Text:
     verdict = _verdict_of(forecast)
-    return Text(verdict.summary, style=_STYLES_AND_EXIT_CODES[verdict.result][0])
+    return Text(verdict.summary, style=_STYLES[verdict.result])
 
 
-def exit_code_of(forecast: Row) -> int:
-    return _STYLES_AND_EXIT_CODES[_verdict_of(forecast).result][1]
+def is_survivable(loss: Row) -> bool:
+    return _verdict_of(loss).result not in (ForecastResult.FAILING, ForecastResult.UNKNOWN)
 
 
 def show_impact(impact: Row, console: Console) -> None:

@@ -95,7 +95,7 @@ async def test_a_dead_cluster_whose_load_balancer_responds_503_fails_over_as_for
         await asyncio.gather(*(each.deploy([eu.balancer, us.balancer]) for each in neighbours))
         await until_processed(fleet)
         whatif = await fleet.gtm("whatif", "--without=eu", "--output=json")
-        assert not whatif.err  # The exit code also depends on the other tests' services.
+        assert whatif.code == 0, whatif.err
         service = f"{app.namespace}/web"
         changes = [change for change in whatif.json()["shares"] if change["service"] == service]
         assert {change["cluster"] for change in changes if change["after"]} == {"us"}, whatif.out

@@ -86,7 +86,7 @@ async def test_a_bound_service_is_listed_and_keeps_serving_through_a_drain(shop)
     shop.write(is_bound=False)
     await shop.until_status("shop/batch cannot fail over")
     await shop.gtm("whatif --each", code=1)
-    assert "the drain would be rejected" in await shop.gtm("whatif --drain eu", code=3)
+    assert "the drain would be rejected" in await shop.gtm("whatif --drain eu")
     await shop.gtm("drain eu --reason test", code=3)
 
 

@@ -29,7 +29,7 @@ from gtm.cli.output import (
     show,
 )
 from gtm.cli.render.forecasts import (
-    exit_code_of,
+    is_survivable,
     problems_of,
     show_assumption,
     show_problems,
@@ -95,9 +95,8 @@ async def whatif(
     --at takes a delay (6h), the next time of day (18:00), or a date (2027-03-05T18:00+01:00), up to 7 days
     ahead. Times without an offset are UTC. Health, endpoints and overrides stay as they are now.
 
-    The command exits with 1 if traffic would not be served, a limit would be exceeded, or the state is out of
-    date. It exits with 3 if a safety check would reject the drain. With --each or --pairs, the busiest
-    clusters are simulated first, and the command also exits with 1 if time runs out.
+    With --each or --pairs, the busiest clusters are simulated first. The command then exits with 1 if the
+    verdict on a loss is failing or unknown, or if time runs out.
 
     Examples:
 
@@ -141,11 +140,12 @@ async def whatif(
             show_whole_forecast(response, console, without or ())
 
     show(response, output, print_table)
-    _exit_unless_safe(list(response.values()) if is_sweep else [response], total, within)
+    if is_sweep:
+        _check_sweep(list(response.values()), total, within)
 
 
-def _exit_unless_safe(forecasts: list[Row], scenario_count: int, time_limit: str) -> None:
-    """Exit with 1 if time ran out, or else with the code of the worst verdict."""
+def _check_sweep(forecasts: list[Row], scenario_count: int, time_limit: str) -> None:
+    """Exit with 1 if time ran out, or if the fleet may not survive a loss."""
     if len(forecasts) < scenario_count:
         message = (
             f"{scenario_count - len(forecasts)} of {scenario_count} losses "
@@ -155,8 +155,8 @@ def _exit_unless_safe(forecasts: list[Row], scenario_count: int, time_limit: str
             EXIT_FAILED,
             (f"{message}; the busiest clusters were simulated first. Allow more time with --within"),
         )
-    if exit_code := max(map(exit_code_of, forecasts), default=0):
-        raise typer.Exit(exit_code)
+    if not all(map(is_survivable, forecasts)):
+        raise typer.Exit(EXIT_FAILED)
 
 
 def _count_losses(cluster_count: int, *, each_cluster: bool, each_pair: bool) -> int:

@@ -7,7 +7,7 @@ import pytest
 from rich.console import Console
 
 from gtm.api.handlers.fleet import WhatIf, _forecast
-from gtm.cli.render.forecasts import exit_code_of, show_whole_forecast
+from gtm.cli.render.forecasts import is_survivable, show_whole_forecast
 from gtm.model.document import ClusterLimitsPart
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss
 from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER, Observer
@@ -38,20 +38,20 @@ def test_every_named_cluster_is_drained():
 
 
 @pytest.mark.parametrize(
-    ("rates", "change", "summary", "exit_code"),
+    ("rates", "change", "summary"),
     [
-        (CALM, {"drain": ["eu"]}, "enough capacity remains", 0),
-        ({}, {"drain": ["eu"]}, "all services stay available; capacity is unknown", 0),
-        ({"eu": 35, "us": 60, "ap": 10}, {"drain": ["eu"]}, "us would be nearly full", 0),
-        ({"eu": 90, "us": 60, "ap": 60}, {"drain": ["eu"]}, "10 requests/s would exceed the capacity", 1),
-        (CALM, {"drain": ["ap", "eu", "us"]}, "the drain would be rejected", 3),
-        (CALM, {"without": ["ap", "us"], "drain": ["eu"]}, "the drain would be rejected", 3),
+        (CALM, {"drain": ["eu"]}, "enough capacity remains"),
+        ({}, {"drain": ["eu"]}, "all services stay available; capacity is unknown"),
+        ({"eu": 35, "us": 60, "ap": 10}, {"drain": ["eu"]}, "us would be nearly full"),
+        ({"eu": 90, "us": 60, "ap": 60}, {"drain": ["eu"]}, "10 requests/s would exceed the capacity"),
+        (CALM, {"drain": ["ap", "eu", "us"]}, "the drain would be rejected"),
+        (CALM, {"without": ["ap", "us"], "drain": ["eu"]}, "the drain would be rejected"),
     ],
 )
-def test_the_cli_shows_the_verdict_as_text_and_exit_code(rates, change, summary, exit_code):
+def test_the_cli_shows_the_verdict_in_its_last_line(rates, change, summary):
     forecast, out = whatif(fleet(rates), **change), io.StringIO()
     show_whole_forecast(forecast, Console(file=out, width=80, color_system=None))
-    assert (out.getvalue().splitlines()[-1], exit_code_of(forecast)) == (f"Verdict: {summary}", exit_code)
+    assert out.getvalue().splitlines()[-1] == f"Verdict: {summary}"
 
 
 @pytest.mark.parametrize("limit", [{"requests_per_second": 35}, {"ingress_requests_per_second": 5}])
@@ -68,7 +68,7 @@ def test_a_limit_that_services_share_counts(limit):
 
 def test_old_state_gives_no_answer():
     forecast = whatif(fleet(CALM), Observer(is_current=False), drain=["eu"])
-    assert (forecast["verdict"]["result"], exit_code_of(forecast)) == ("unknown", 1)
+    assert (forecast["verdict"]["result"], is_survivable(forecast)) == ("unknown", False)
 
 
 def test_a_silent_cluster_makes_the_verdict_unknown_only_if_it_would_get_traffic():
