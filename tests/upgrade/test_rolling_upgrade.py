@@ -188,6 +188,7 @@ async def use_both_clis_with_both_managers(fleet: Fleet) -> None:
             status = await fleet.gtm(cli, "status", "-o", "json", manager=reader, codes=(0, 1))
             assert reason[1] in status.out, status.out + status.err
             await fleet.gtm(cli, "undrain", "ap", *reason, manager=reader)
+    await fleet.gtm(CURRENT, "delete", "DnsZone", "mixed", "--force", "--reason", "remove the test's zone")
 
 
 async def wait_for_revision(fleet: Fleet, *nodes: str) -> None:
