@@ -2,6 +2,7 @@
 """Starts the checks that are due, from one timer. Identical checks of an address share one request.
 
 The checks of an address are spread evenly over their interval, so that they stay below a site's rate limit.
+Checks with different intervals would still meet, so the later one waits for a gap.
 
 A process that is short of CPU starts its checks late, so that they do not pile up and stall its loop. Due
 checks wait in one queue for each address, port, interval and timeout, and the queues take turns. Every
@@ -41,6 +42,10 @@ _ADDRESSES_PER_PHASE = 8
 _FIRST_CHECKS_PER_S = 500
 _MAX_FIRST_GAP_S = 0.2
 """The first checks of an address are at most this far apart, because answers wait for them."""
+_MAX_GAP_S = 0.25
+"""The longest gap that a check waits for after a check with another interval."""
+_GAP_SHARE = 0.75
+"""The gaps of an address fill at most this share of the time, so that waiting checks catch up."""
 _TIMER_RESOLUTION_S = 0.001
 
 Subscriber = TypeVar("Subscriber", bound=Hashable)
@@ -115,6 +120,23 @@ class _Rota(Generic[Subscriber]):
 
 
 @dataclass(slots=True, eq=False)
+class _Address(Generic[Subscriber]):
+    """The rotas of one address, by interval."""
+
+    rotas: dict[float, _Rota[Subscriber]] = field(default_factory=dict)
+    free_at: float = -math.inf
+
+    def reserve_start(self, due_at: float) -> float:
+        """Return the first time from `due_at` on that leaves a gap after the previous start."""
+        if len(self.rotas) == 1:
+            return due_at
+        checks_per_s = sum(len(rota.checks) / rota.interval_s for rota in self.rotas.values())
+        start_at = max(due_at, self.free_at)
+        self.free_at = start_at + min(_MAX_GAP_S, _GAP_SHARE / checks_per_s)
+        return start_at
+
+
+@dataclass(slots=True, eq=False)
 class SharedCheck(Generic[Subscriber]):
     """One request to an address, and the subscribers to its results."""
 
@@ -135,6 +157,8 @@ class SharedCheck(Generic[Subscriber]):
     decides_at_once: bool = False
     """Whether one failure would remove a subscriber."""
     awaits_confirmation: bool = False
+    needs_gap: bool = False
+    """Whether the next start has yet to be reserved. First checks do not wait for a gap."""
 
     def has_passing_neighbor(self) -> bool:
         """Return whether the server has passed a check lately, as a server with a rate limit does."""
@@ -169,7 +193,7 @@ class CheckRunner(Generic[Subscriber]):
         self._batches: dict[float, dict[SharedCheck[Subscriber], None]] = {}
         self._batch_times: list[float] = []
         """A heap of the keys of `_batches`."""
-        self._rotas: dict[tuple[str, float], _Rota[Subscriber]] = {}
+        self._addresses: dict[str, _Address[Subscriber]] = {}
         self._new_checks: dict[SharedCheck[Subscriber], None] = {}
         self._turns = deque[_Queue[Subscriber] | _SingleTurn]()
         self._urgent_turns = deque[_Queue[Subscriber] | _SingleTurn]()
@@ -204,7 +228,8 @@ class CheckRunner(Generic[Subscriber]):
                 self._resources, target, address, server.record_connection, server.handshakes
             )
             interval_s = target.check.interval
-            rota = self._rotas.setdefault((address, interval_s), _Rota(interval_s))
+            rotas = self._addresses.setdefault(address, _Address()).rotas
+            rota = rotas.setdefault(interval_s, _Rota(interval_s))
             check = SharedCheck(identity, target, address, checker, queue, rota, len(rota.checks))
             rota.checks.append(check)
             server.first_checks.add(check)
@@ -225,7 +250,9 @@ class CheckRunner(Generic[Subscriber]):
         if (last := check.rota.checks.pop()) is not check:
             check.rota.checks[check.position], last.position = last, check.position
         elif not check.rota.checks:
-            del self._rotas[check.address, check.rota.interval_s]
+            del self._addresses[check.address].rotas[check.rota.interval_s]
+            if not self._addresses[check.address].rotas:
+                del self._addresses[check.address]
         check.queue.server.handshakes.leave(check.checker)
         if check.task:
             check.task.add_done_callback(lambda _: check.checker.close())
@@ -245,7 +272,7 @@ class CheckRunner(Generic[Subscriber]):
         needed_s = len(self._new_checks) / _FIRST_CHECKS_PER_S
         self._new_checks.clear()
         # Few addresses get few phases, so that they share their wake-ups.
-        phases = math.ceil(len(self._rotas) / _ADDRESSES_PER_PHASE)
+        phases = math.ceil(len(self._addresses) / _ADDRESSES_PER_PHASE)
         for number, (rota, checks) in enumerate(by_rota.items()):
             if rota.phase is None:
                 rota.phase = self._first_phase * rota.interval_s + SystemRandom().randrange(phases) / phases
@@ -303,6 +330,12 @@ class CheckRunner(Generic[Subscriber]):
         self._held_back.clear()
         while self._batch_times and self._batch_times[0] <= now + _TIMER_RESOLUTION_S:
             for check in self._batches.pop(heapq.heappop(self._batch_times)):
+                if check.needs_gap:
+                    check.needs_gap = False
+                    check.due_at = self._addresses[check.address].reserve_start(check.due_at)
+                    if _batch_time(check) > now + _TIMER_RESOLUTION_S:
+                        self._schedule(check)
+                        continue
                 if not check.queue.due:
                     self._line_up(check.queue)
                 check.queue.due.append(check)
@@ -366,6 +399,7 @@ class CheckRunner(Generic[Subscriber]):
         else:
             check.queue.about_to_fail.discard(check)
         _set_next_start(check, run, started_at, is_about_to_fail=is_about_to_fail)
+        check.needs_gap = True
         self._schedule(check)
 
     def _report(self, check: SharedCheck[Subscriber], run: CheckRun) -> bool:

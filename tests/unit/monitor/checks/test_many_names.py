@@ -190,6 +190,21 @@ async def test_a_first_start_near_a_sites_rate_limit_moves_no_name(sites, count,
     assert not sites.ever_failed
 
 
+@pytest.mark.parametrize("counts", [{2: 3, 3: 3, 5: 2}, {5: 10, 10: 10}], ids=str)
+@in_virtual_time
+async def test_checks_with_different_intervals_stay_below_a_sites_rate_limit(sites, counts):
+    sites.min_request_gap_s[FRA], targets = 0.1, {}
+    for interval_s, count in counts.items():
+        targets |= names(count, [FRA], prefix=f"every{interval_s}-", interval=f"{interval_s}s", timeout="1s")
+    async with sites.checked(targets):
+        await pass_virtual_time(60)
+        sites.outcomes.clear()
+        await pass_virtual_time(120)
+    expected = sum(120 / interval_s * count for interval_s, count in counts.items())
+    assert sites.outcomes == {"passed": pytest.approx(expected, abs=3)}
+    assert not sites.ever_failed
+
+
 @in_virtual_time
 async def test_names_that_are_added_near_a_sites_rate_limit_stay(sites):
     sites.min_request_gap_s[FRA] = 0.1
