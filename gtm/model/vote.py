@@ -263,7 +263,8 @@ class TargetVotes(msgspec.Struct, frozen=True, kw_only=True):
 
     targets: dict[TargetKey, dict[IpAddressOrUnresolved, AddressVote]] = {}
     errors: tuple[TargetKey, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The host name targets that have no result because the witness cannot resolve or check them."""
+    """The host name targets that have no result because the witness cannot resolve or check them, and the
+    targets that keep an earlier result because it can no longer run their `healthCheck`."""
     hosts: dict[HostAndAddress, dict[PortNumber, AddressVote]] | msgspec.UnsetType = msgspec.UNSET
     """The results of an ingress's HTTP check for the hosts that have responded or are down. A restarted
     witness continues from them, and they show what the witness would do if a cluster were lost."""

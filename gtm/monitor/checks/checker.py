@@ -25,7 +25,13 @@ from gtm.monitor.checks.ping import check_ping
 from gtm.monitor.checks.secret_files import SecretFiles
 from gtm.monitor.checks.settings import CheckSettings
 from gtm.monitor.checks.shared_failure import ConnectFailure
-from gtm.monitor.checks.target import CheckFailedError, CheckTarget, LocalCheckError, closed_without_response
+from gtm.monitor.checks.target import (
+    STALLED,
+    CheckFailedError,
+    CheckTarget,
+    LocalCheckError,
+    closed_without_response,
+)
 from gtm.monitor.checks.tls import TlsClient, TlsVersionAndCurveOffer
 from gtm.monitor.checks.tls_chain import ServerChain
 from gtm.monitor.checks.tls_expiry import SeenCertificates
@@ -252,7 +258,7 @@ class AddressChecker:
             self._tcp_response.clear()
             self._connecting = None
         if stalls.long_stalls != long_stalls_before:
-            raise LocalCheckError("the process stalled during the check")
+            raise LocalCheckError(STALLED)
         self.connect_failure = connect_failure
         return reason
 

@@ -60,6 +60,10 @@ class CheckFailedError(GtmError):
         self.failure = CheckFailure(reason, kind)
 
 
+STALLED = "the process stalled during the check"
+"""The local error that affects only one run of a check."""
+
+
 class LocalCheckError(GtmError):
     """This process could not run a check, which says nothing about the target."""
 

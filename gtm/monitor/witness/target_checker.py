@@ -33,8 +33,8 @@ from gtm.monitor.checks.allow_list import why_outside_allow_list
 from gtm.monitor.checks.resolver import BlockingHostLookup, HostResolution, Resolver
 from gtm.monitor.checks.scheduler import CheckScheduler
 from gtm.monitor.checks.settings import CheckSettings
+from gtm.monitor.checks.target import STALLED, CheckTarget
 from gtm.monitor.checks.target import AddressHealth as CheckResult
-from gtm.monitor.checks.target import CheckTarget
 from gtm.monitor.witness.ingress_monitor import IngressMonitor
 from gtm.monitor.witness.ingress_requests import IngressRequests
 from gtm.monitor.witness.named_checks import NamedChecks, votes_of
@@ -163,9 +163,12 @@ class TargetChecker:
             errors = tuple(
                 key
                 for key, results in own_checks.items()
-                if not results
-                and self._has_error(service, key)
-                and not is_address(address_in_target_key(key))
+                if self._has_error(service, key)
+                and (
+                    self._has_stopped((service, key, ""))
+                    if results
+                    else not is_address(address_in_target_key(key))
+                )
             )
             vote = TargetVotes(
                 targets={key: results for key, results in own_checks.items() if results}
@@ -242,6 +245,13 @@ class TargetChecker:
 
     def _has_error(self, service: ServiceKey, target: str) -> bool:
         return any((service, target, name) in self._errors for name in self._check_names(service, target))
+
+    def _has_stopped(self, key: _CheckKey) -> bool:
+        """Return whether a check keeps an earlier result at an address where it cannot run now."""
+        if key not in self._errors or key in self._lookups:
+            return False
+        results = self._scheduler.results(key).values()
+        return any(each.healthy is not None and each.local_error not in ("", STALLED) for each in results)
 
     def _check_names(self, service: ServiceKey, target: str) -> Collection[str]:
         named = self._named_checks.get(service, {}).get(target)
@@ -517,7 +527,8 @@ class TargetChecker:
 
     def _record_error(self, key: _CheckKey, error: str) -> None:
         service, target, _ = key
-        if bool(error) != (key in self._errors) and not self._results[service][target]:
+        before = self._errors.get(key, "")
+        if error != before and (not self._results[service][target] or {error, before} != {"", STALLED}):
             self._changed_services.add(service)
             self._notify()
         if error:

@@ -174,11 +174,13 @@ class Survivors:
             vote, heartbeat = stored.get(witness, TargetVotes()), world.heartbeats.get(witness)
             results = {}
             for (_, target), checks in lost_checks.items():
-                runs_all = not (heartbeat and heartbeat.check_error) and target not in (vote.errors or ())
+                has_error = target in (vote.errors or ())
+                runs_all = not (heartbeat and heartbeat.check_error) and not has_error
                 failing = [
                     wanted
                     for wanted in checks
                     if (runs_all or vote.results_of(target, wanted.name))
+                    and (wanted.name or not has_error)  # A named check that cannot run has no result.
                     and not self._may_outlive_cluster(wanted, vote)
                 ]
                 if len(failing) > tolerated:

@@ -74,6 +74,11 @@ def test_a_service_with_nowhere_else_to_run_is_named(bound_to, cause):
     assert gaps(checked(alone)) == [("shop/web", cause, "")]
 
 
+def test_a_check_that_has_stopped_running_detects_no_loss():
+    world = voted(fleet(service(), sites=("ams",)), replace(results(), errors=(FRA1, FRA2)), ["ams"])
+    assert [gap.cause for gap in verdict(world).gaps] == [Cause.WITNESS_CANNOT_CHECK]
+
+
 def test_a_standby_that_is_down_is_nowhere_to_run():
     world = fleet(service({"order": ["fra", "nyc"]}, targets=TARGETS[:3]))
     assert gaps(voted(world, results(NYC))) == [("shop/web", Cause.NO_OTHER_CLUSTER, "")]

@@ -206,6 +206,25 @@ async def test_a_check_that_cannot_run_is_reported_and_is_no_vote(backend):
     assert backend.requests == 0
 
 
+async def test_a_vote_says_when_its_check_has_stopped_running(backend, tmp_path):
+    secret = tmp_path / "shop" / "token"
+    secret.parent.mkdir()
+    secret.write_text("one")
+    backend.status = 200
+    store = await store_with(backend.port, headers=[{"name": "X", "valueFile": "shop/token"}])
+
+    async def has_errors(*targets):
+        vote = decode(VOTE, (await stored(store)).value)
+        return HERE in vote.targets and (vote.errors or ()) == targets
+
+    async with witness(store, checks=CheckSettings(secrets_dir=tmp_path)):
+        await votes(store, healthy=True)
+        secret.unlink()
+        await until_answered(lambda: has_errors(HERE))
+        secret.write_text("two")
+        await until_answered(has_errors)
+
+
 @pytest.mark.parametrize("healthy", [True, False])
 async def test_a_witness_withdraws_its_vote_on_an_address_that_it_may_not_check(backend, healthy):
     backend.status = 200 if healthy else 503
