@@ -182,7 +182,7 @@ def advance_xds_update(
     )
     retained = {host: since for host, since in withdrawn.items() if now_s - since < WITHDRAWAL_HOLD_S}
     deadlines_s = [since + WITHDRAWAL_HOLD_S for since in retained.values()]
-    deadlines_s += [since + PHASE_TIMEOUT_S for key, since in waiting.items() if key not in overdue_switches]
+    deadlines_s += [since + PHASE_TIMEOUT_S for since in waiting.values() if now_s - since < PHASE_TIMEOUT_S]
     next_state = XdsUpdateState(
         published=snapshot_to_publish,
         route_states=routes,
