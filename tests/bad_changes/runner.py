@@ -4,6 +4,7 @@
 import asyncio
 import json
 import random
+import re
 import time
 from contextlib import aclosing, suppress
 from dataclasses import replace
@@ -30,6 +31,9 @@ _OPERATOR_DELAY_S = 10.0
 """The time from an incident to the operator's rollback."""
 _CHANGE_INTERVAL_S = 1.5
 """Every process of the lab works on each change, and they share the machine with the clients."""
+_WARMING_TRIALS = 14
+"""Calls begin for this many trials before their changes. More would only take CPU from the current ones."""
+_AFTER_RECOVERY_S = 20.0
 _POD_RESTART_INTERVAL_S = 50.0
 _DEPLOY_DEADLINE_S, _SYNC_DEADLINE_S = 150.0, 60.0
 
@@ -54,7 +58,7 @@ async def run_trials(directory, trials, *, warm_up_s, watch_s, deadline_s, has_e
             on_progress("sending the usual traffic")
             await run.warm_up(warm_up_s)
             on_progress("making the changes")
-            await run.make_changes()
+            await run.make_changes(warm_up_s, deadline_s)
             on_progress("watching the changes")
             await asyncio.sleep(watch_s)
             ends_at = time.monotonic() + deadline_s - watch_s
@@ -87,6 +91,7 @@ class _Run:
         task = self._task_group.create_task(coroutine)
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
+        return task
 
     async def stop(self):
         """Cancel until all tasks have ended, because a library can swallow one cancellation."""
@@ -134,8 +139,9 @@ class _Run:
         await asyncio.gather(*map(self._wait_until_served, self._traffic.values()))
         for traffic in self._traffic.values():
             await traffic.is_served()  # A gateway may have served only some of the optional flows at first.
-        for traffic in self._traffic.values():
-            traffic.start()
+        for number, trial in enumerate(trials):
+            if number < _WARMING_TRIALS or trial.scenario.earlier:
+                self._traffic[trial.namespace].start()
 
     async def _wait_until_served(self, traffic):
         with suppress(TimeoutError):  # The judge reports a service that nobody could call.
@@ -152,7 +158,7 @@ class _Run:
 
     # The changes.
 
-    async def make_changes(self):
+    async def make_changes(self, warm_up_s, deadline_s):
         """Make one change after another. A scanner starts with them, and processes crash halfway."""
         self._start(scan(self._clients, random.Random(0)))
         for number, history in enumerate(self._histories):
@@ -161,11 +167,27 @@ class _Run:
                 await self._fleet.processes.restart("manager-1")
                 await self._fleet.kill_neighbours_pod()
                 self._start(self._restart_pod())
-            self._traffic[history.trial.namespace].changed_at = time.monotonic()
+            traffic = self._traffic[history.trial.namespace]
+            await asyncio.sleep(traffic.started_at + warm_up_s - time.monotonic())
+            for later in self._histories[number + _WARMING_TRIALS :][:1]:
+                if not later.trial.scenario.earlier:
+                    self._traffic[later.trial.namespace].start()
+            traffic.changed_at = time.monotonic()
             senders = {Route.SYNC: self._push, Route.INGRESS: self._edit_ingress}
             change = senders.get(history.trial.route, self._send)
             await asyncio.gather(change(history), asyncio.sleep(_CHANGE_INTERVAL_S))
             self._start(self._make_later_changes(history.trial))
+            self._start(self._end_calls(history, deadline_s))
+
+    async def _end_calls(self, history, deadline_s):
+        """End a trial's calls some time after its recovery, or at its deadline."""
+
+        async def is_over():
+            return history.verdict == "recovered" or self._age_s(history) > deadline_s - _AFTER_RECOVERY_S
+
+        await until_answered(is_over, None, pause_s=1)
+        await asyncio.sleep(_AFTER_RECOVERY_S)
+        self._traffic[history.trial.namespace].stop()
 
     async def _restart_pod(self):
         for _ in range(2):
@@ -227,8 +249,10 @@ class _Run:
         services = tuple(incident.get("services", ()))
         notice = Notice(0.0, incident["kind"], incident["severity"] == "critical", services, text)
         advised, namespaces = notice.advised_records, notice.namespaces
+        undone = re.findall(r"record (\d+) by", text) if incident["kind"] == "change-undone" else ()
+        undone = set(map(int, undone))
         for history in self._histories:
-            is_about_it = history.trial.namespace in namespaces or history.record in advised
+            is_about_it = history.trial.namespace in namespaces or history.record in {*advised, *undone}
             at_s = self._age_s(history)
             if is_about_it and at_s >= 0 and all(each[1:] != notice[1:] for each in history.notices):
                 history.notices.append(notice._replace(at_s=at_s))

@@ -24,8 +24,9 @@ class Traffic:
         self._trial, self._clients, self._fleet, self._start_task = trial, clients, fleet, start_task
         self._tcp_port = fleet.gateway_port(trial)
         self._counts, self._pending, self._working = Counter(), 0, []
-        self.changed_at = math.inf
-        """The monotonic time at which the change was sent."""
+        self._senders = []
+        self.started_at = self.changed_at = math.inf
+        """The monotonic times at which the calls began, and at which the change was sent."""
 
     def tallies(self) -> list[Tally]:
         start = int(min(self.changed_at, time.monotonic()))
@@ -61,7 +62,12 @@ class Traffic:
         flows = self._working + others if self._working else []
         offset = Random(self._trial.namespace).random()
         for number, flow in enumerate(flows):
-            self._start_task(self._send(flow, phase=(number + offset) / len(flows)))
+            self._senders.append(self._start_task(self._send(flow, phase=(number + offset) / len(flows))))
+        self.started_at = time.monotonic()
+
+    def stop(self):
+        for sender in self._senders:
+            sender.cancel()
 
     async def _send(self, flow: Flow, phase: float):
         is_lookup = flow.protocol is Protocol.LOOKUP
