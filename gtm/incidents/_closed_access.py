@@ -218,6 +218,9 @@ def _explained(
     changes: Sequence[RecentChange],
 ) -> Incident:
     """Lead with the fixes. The incident's own advice stays only for the failures that they do not explain."""
+    mistakes = [change for change in changes if not change.intended]
+    newest = mistakes[0].resources if mistakes else ()
+    closures = sorted(closures, key=lambda closed: str(closed.resource.key) not in newest)
     next_step = _with_fixes("", closures)
     if unexplained:
         # An incident that waits for proof of a recovery is the previous one, which has the fixes already.
@@ -226,7 +229,7 @@ def _explained(
         rest = f"{_UNEXPLAINED} {abbreviate_names(unexplained)}. {incident.next_step}"
         return replace(incident, next_step=f"{next_step} {rest}")
     resources = {str(closed.resource.key) for closed in closures}
-    for change in changes:
+    for change in mistakes:
         if written := sorted(resources.intersection(change.resources)):
             next_step += (
                 f" Audit record {change.record} wrote {abbreviate_names(written)}. "

@@ -408,7 +408,9 @@ def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, cal
     has_risen = count >= max(MIN_CALLS, 2 * replaced) or has_replaced
     if not has_risen or not any(each.is_ongoing for _, each in blamed):
         return
-    scannable = [each for _, each in blamed if _can_scanner_get(each)]
+    # A connection without a destination looks like a denied one, but the preview tells them apart.
+    lacks_destination = calls.is_tcp and calls.service in change.scope.losing
+    scannable = [each for _, each in blamed if _can_scanner_get(each) and not lacks_destination]
     has_others = not scannable or sum(each.new for _, each in blamed if each not in scannable) >= MIN_CALLS
     is_proven = has_others or has_replaced or calls.lost_successes > 0
     if not (is_proven or _is_unlike_scanner(calls, count, min(each.began_s for each in scannable))):

@@ -249,6 +249,9 @@ def _fold_excess(incidents: Iterable[Incident]) -> Iterator[Incident]:
         else:
             yield incident
     for kind, rest in excess.items():
+        if len(rest) == 1:
+            yield rest[0]
+            continue
         services = sorted({service for incident in rest for service in incident.services})
         yield replace(
             rest[0],

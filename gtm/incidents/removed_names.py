@@ -6,7 +6,7 @@ from collections.abc import Sequence
 from gtm.model.ids import DnsName, ServiceKey, ServiceName
 from gtm.model.recent_changes import RecentChange
 from gtm.model.world import World
-from gtm.policy.index.hosts import host_covers
+from gtm.policy.index.hosts import ANY_HOST, host_covers
 
 _SERVICE = "GlobalService/"
 
@@ -37,8 +37,12 @@ def recorded_removals(
 def names_removed_by(world: World, change: RecentChange) -> list[DnsName]:
     """Return the missed names that a change may have removed, because its resources provided them before."""
     missed = sorted(missed_names(world)) if change.may_remove_names else []
-    if change.previous_names is None or not missed:
-        return missed
+    if not missed:
+        return []
+    previous = (ANY_HOST,) if change.previous_names is None else change.previous_names
+    if change.undo_request or change.undoes:
+        # Its preview lists the lost names, so it need not answer for every name of the fleet.
+        previous = (*(name for name in previous if name != ANY_HOST), *change.scope.lost_names)
     # The hosts of a GlobalService replace those that its clusters export.
     exported = [
         host
@@ -47,5 +51,5 @@ def names_removed_by(world: World, change: RecentChange) -> list[DnsName]:
         for report in world.services.get(ServiceKey.parse(resource.removeprefix(_SERVICE)), {}).values()
         for host in report.hosts
     ]
-    patterns = (*change.previous_names, *exported)
+    patterns = (*previous, *exported)
     return [name for name in missed if any(host_covers(pattern, name) for pattern in patterns)]

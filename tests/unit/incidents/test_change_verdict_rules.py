@@ -426,3 +426,13 @@ def test_a_bad_change_that_is_applied_again_after_its_undo_is_broken_again():
     again = streams.run(1, *mix(10, 0.2, 403)).run(20, calls(10)).change()
     judgement = streams.run(20, *mix(10, 0.2, 403)).judge(again)
     assert (judgement.verdict, judgement.other_suspects) == (Verdict.BROKEN, ())
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_no_scanner_explains_closed_connections_whose_destination_the_change_removed(seed):
+    streams = Streams(seed=seed).run(60, calls(10, TCP))
+    change = streams.change(
+        resources=(ROUTE,), scope=ChangeScope(losing=(WEB,)), undo_state=UndoState.WATCHING
+    )
+    streams.run(30, calls(9, TCP), calls(1, TCP_DENIED))
+    assert advance(streams.world, streams.plan, change, streams.changes).state is UndoState.UNDONE

@@ -151,10 +151,10 @@ def test_an_outage_with_an_incident_gets_no_second_one():
     assert f"service-errors/{service}" in {each.id for each in all_incidents(with_outage(500))}
 
 
-def outage_after_writing(resource, other_statuses=()):
+def outage_after_writing(resource, other_statuses=(), *, intended=False):
     world = denying(fleet(CASES["caller-identity"], "identity/web"), Denial.POLICY, "identity/web")
     world = failing_after_change(world, {"identity/web": 403, **dict(other_statuses)})
-    change = RecentChange(record=7, resources=(resource,), plan_time=world.clock)
+    change = RecentChange(record=7, resources=(resource,), plan_time=world.clock, intended=intended)
     (outage,) = (each for each in all_incidents(world, recent_changes=[change]) if "web" in each.id)
     return outage
 
@@ -168,6 +168,10 @@ def test_an_outage_leads_with_the_fix_and_undoes_only_a_change_of_that_resource(
     before_undo, undo, _ = outage.next_step.partition("gtm rollback 7")
     assert "accept-closed: caller-identity" in before_undo
     assert bool(undo) == wrote_policy
+
+
+def test_the_advice_does_not_undo_an_intended_change():
+    assert "rollback" not in outage_after_writing(CASES["caller-identity"].name, intended=True).next_step
 
 
 def test_a_change_stays_the_suspect_for_the_services_that_closed_access_does_not_explain():

@@ -15,7 +15,7 @@ from gtm.incidents.removed_names import names_removed_by
 from gtm.model.affected_services import AffectedServices
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.persistent_map import Map
-from gtm.model.recent_changes import ChangeRecord
+from gtm.model.recent_changes import ChangeRecord, ChangeScope, RecentChange
 from gtm.model.report import Exposure
 from gtm.model.vote import WitnessHeartbeat
 from gtm.store import codec, keys
@@ -142,6 +142,18 @@ def test_only_a_change_whose_resources_had_the_name_is_a_suspect(change, is_susp
     node = WitnessHeartbeat(instance="dns", sequence=1, removed_names={HOST: 9})
     world = world.evolve(heartbeats=world.heartbeats.set("dns", node))
     assert names_removed_by(world, with_record({}, change, 1)[1]) == ([HOST] if is_suspect else [])
+
+
+@pytest.mark.parametrize("previous_names", [("*",), None], ids=["a route without hosts", "a bulk change"])
+@pytest.mark.parametrize("watch", [{"undo_request": "id"}, {"undoes": 1}])
+@pytest.mark.parametrize("lost_names", [(), (HOST,)])
+def test_the_preview_says_which_names_a_watched_change_removed(previous_names, watch, lost_names):
+    world = Streams().fleet.world()
+    node = WitnessHeartbeat(instance="dns", sequence=1, removed_names={HOST: 9})
+    world = world.evolve(heartbeats=world.heartbeats.set("dns", node))
+    scope, resources = ChangeScope(lost_names=lost_names), (f"HTTPRoute/{WEB}",)
+    change = RecentChange(record=2, resources=resources, previous_names=previous_names, scope=scope, **watch)
+    assert names_removed_by(world, change) == list(lost_names)
 
 
 def test_a_rollback_that_removed_the_name_is_named_instead_of_an_edit_of_the_zone():
