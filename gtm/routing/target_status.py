@@ -24,6 +24,8 @@ class WitnessVote(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the vote counts. The vote of a silent witness does not."""
     reason: str
     """The last failure, or empty if there was none."""
+    is_outdated: bool | msgspec.UnsetType = msgspec.UNSET
+    """True if the witness can no longer run the check, and keeps its last result."""
 
 
 class NamedCheckStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -80,6 +82,8 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
             state = "is unhealthy"
         elif any(vote.counts and not vote.healthy for vote in self.votes):
             state = "counts as healthy, because no quorum agrees that it fails"
+        elif self.votes and all(vote.is_outdated for vote in self.votes):
+            state = "has no current result, so it still counts as healthy"
         else:
             state = "is healthy" if self.votes else "has no result yet, so it counts as healthy"
         facts = [f"{name} {state}"]
@@ -119,7 +123,7 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
             address=address.address_or_cname,
             checked=address.has_health_check,
             healthy=address.healthy,
-            votes=_witness_votes(results_by_witness(world, service, address), voters),
+            votes=_own_votes(world, service, address, voters),
             weight=msgspec.UNSET if address.weight is None else address.weight,
             drained=address.drain is not None or msgspec.UNSET,
             checks=_check_statuses(world, service, address, voters) or msgspec.UNSET,
@@ -128,6 +132,17 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
         for cluster, destinations in sorted(service.destinations_by_cluster.items())
         for address in destinations.all
     ]
+
+
+def _own_votes(
+    world: World, service: ServiceInputs, destination: DnsDestination, voters: FleetTargetVoters
+) -> tuple[WitnessVote, ...]:
+    return tuple(
+        msgspec.structs.replace(each, is_outdated=True)
+        if destination.target_key in (world.target_votes[service.key][each.witness].errors or ())
+        else each
+        for each in _witness_votes(results_by_witness(world, service, destination), voters)
+    )
 
 
 def _check_statuses(
@@ -171,6 +186,8 @@ def _witness_votes(results: dict[str, AddressVote], voters: FleetTargetVoters) -
 
 def _describe_address_vote(vote: WitnessVote) -> str:
     witness = vote.witness if vote.counts else f"{vote.witness} (silent, not counted)"
+    if vote.is_outdated:
+        return f"{witness}: cannot run the check, which last {'passed' if vote.healthy else 'failed'}"
     if not vote.healthy:
         return f"{witness}: fails ({vote.reason or 'no reason given'})"
     return f"{witness}: passes" + (f" (last failure: {vote.reason})" if vote.reason else "")

@@ -7,6 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
+from gtm.model.ids import ServiceKey
 from gtm.model.outage import MemberHealth
 from gtm.recovery.plans.readiness.sites import recovery_status
 from gtm.routing.compute import replan
@@ -16,6 +17,7 @@ from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.routing.simulation.loss_verdict import Cause
 from gtm.routing.simulation.losses import after_loss
 from gtm.routing.simulation.site_loss import assess_loss
+from gtm.routing.target_status import target_statuses
 from tests.benchmarks.routing_worlds import Size, large_world
 from tests.support.targets import FRA1, FRA2, NYC, TARGETS, fleet, results, service, voted
 
@@ -77,6 +79,11 @@ def test_a_service_with_nowhere_else_to_run_is_named(bound_to, cause):
 def test_a_check_that_has_stopped_running_detects_no_loss():
     world = voted(fleet(service(), sites=("ams",)), replace(results(), errors=(FRA1, FRA2)), ["ams"])
     assert [gap.cause for gap in verdict(world).gaps] == [Cause.WITNESS_CANNOT_CHECK]
+    inputs = replan(None, world).plan_cache.fleet.service_inputs(ServiceKey.parse("shop/web"))
+    texts = {status.target: str(status) for status in target_statuses(world, inputs)}
+    assert "no current result" in texts[FRA1]
+    assert "ams: cannot run the check, which last passed" in texts[FRA1]
+    assert "is healthy; ams: passes" in texts[NYC]
 
 
 def test_a_standby_that_is_down_is_nowhere_to_run():

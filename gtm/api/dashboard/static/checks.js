@@ -11,8 +11,8 @@ const TONES = { unhealthy: "bad", disputed: "held", healthy: "good", unchecked: 
 export const load = (api, _path, choice) => api.get(`checks?find=${encodeURIComponent((choice.text ?? "").trim())}&limit=${MAX_ROWS + 1}`);
 
 function votes(all) {
-  const vote = ({ witness, healthy, counts, reason }) =>
-    h("div", { class: `small ${healthy ? "" : counts ? "down" : "quiet"}` }, `${witness}${counts ? "" : " (not counted)"}: ${healthy ? "passes" : "fails"}${!healthy && reason ? `, ${reason}` : ""}`);
+  const vote = ({ witness, healthy, counts, reason, is_outdated }) =>
+    h("div", { class: `small ${healthy ? "" : counts ? "down" : "quiet"}` }, `${witness}${counts ? "" : " (not counted)"}: ${is_outdated ? "cannot run the check" : healthy ? "passes" : "fails"}${!healthy && reason ? `, ${reason}` : ""}`);
   const ordered = [...all].sort((a, b) => a.healthy - b.healthy);
   return all.length ? [ordered.slice(0, MAX_VOTES).map(vote), all.length > MAX_VOTES && h("details", {}, h("summary", {}, `${all.length - MAX_VOTES} more witnesses`), ordered.slice(MAX_VOTES).map(vote))] : "no result yet";
 }
