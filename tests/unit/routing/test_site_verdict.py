@@ -82,8 +82,8 @@ def test_a_check_that_has_stopped_running_detects_no_loss():
     inputs = replan(None, world).plan_cache.fleet.service_inputs(ServiceKey.parse("shop/web"))
     texts = {status.target: str(status) for status in target_statuses(world, inputs)}
     assert "no current result" in texts[FRA1]
-    assert "ams: cannot run the check, which last passed" in texts[FRA1]
-    assert "is healthy; ams: passes" in texts[NYC]
+    assert "w-ams: cannot run the check, which last passed" in texts[FRA1]
+    assert "is healthy; w-ams: passes" in texts[NYC]
 
 
 def test_a_standby_that_is_down_is_nowhere_to_run():
