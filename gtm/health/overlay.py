@@ -8,6 +8,7 @@ node's checks. `gtm.routing.local_plan` decides what each service takes from it.
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from ipaddress import ip_address
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -101,6 +102,29 @@ def load_balancer_hosts(world: World, overlay: Overlay) -> set[str]:
 def world_to_check(world: World, overlay: Overlay) -> World:
     """Return the stored state with the reported services, and with every address that DNS may soon return."""
     return _overlaid(world, overlay.gateways_to_check, overlay.reports)
+
+
+class CheckedWorld(NamedTuple):
+    """A result of `world_to_check`, with its arguments."""
+
+    stored: World
+    overlay: Overlay
+    result: World
+
+
+def next_checked_world(previous: CheckedWorld | None, world: World, overlay: Overlay) -> CheckedWorld:
+    """Reuse the previous reports if their inputs are the same, so that a heartbeat reads no service."""
+    if (
+        previous is None
+        or previous.result is previous.stored
+        or previous.stored.services is not world.services
+        or previous.stored.profiles is not world.profiles
+        or previous.overlay.reports != overlay.reports
+        or previous.overlay.gateways_to_check != overlay.gateways_to_check
+    ):
+        return CheckedWorld(world, overlay, world_to_check(world, overlay))
+    result = world.evolve(profiles=previous.result.profiles, services=previous.result.services)
+    return CheckedWorld(world, overlay, result)
 
 
 def world_to_plan(world: World, overlay: Overlay) -> World:

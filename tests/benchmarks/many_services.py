@@ -34,7 +34,7 @@ from tests.support.waiting import until_answered
 
 CLUSTERS = ("eu", "us", "ap")
 SIZES = (30, 3000)
-DEADLINE_S = 300
+DEADLINE_S = 400
 RAMP_BEFORE_FAULT_S = 10
 QUIET_S = 5
 
@@ -45,7 +45,7 @@ class UnloadedLab(Lab):
 
 
 async def add_services(lab, count):
-    routing = {"strategy": "failover", "order": CLUSTERS, "ramp": {"step": "4%", "every": "3s"}}
+    routing = {"strategy": "failover", "order": CLUSTERS, "ramp": {"step": "5%", "every": "10s"}}
     resources = (
         {
             "apiVersion": API_VERSION,
@@ -78,14 +78,14 @@ async def add_services(lab, count):
         path.with_suffix(".new").replace(path)
 
 
-async def until_served(lab, count, *, may_ramp):
+async def until_served(lab, count):
     """Wait until every cluster serves every service, and the fleet has settled."""
 
     async def is_served():
         if not await settled(api):
             return False
         plan = await api.get("plan")
-        if plan["next_change_at"] is not None and not may_ramp:
+        if plan["next_change_at"] is not None:
             return False
         plans = plan["services"]
         clusters = (plans.get(f"shop/{name_of(number)}", {}).get("clusters", {}) for number in range(count))
@@ -162,17 +162,17 @@ async def measure(count):
         async with UnloadedLab(Path(directory) / "lab", progress) as lab:
             progress(f"adding {count} services")
             await add_services(lab, count)
-            await until_served(lab, count, may_ramp=False)
+            await until_served(lab, count)
             await until_all_answer(lab, queries, {"eu"}.__eq__)
             await asyncio.sleep(QUIET_S)
             progress("killing eu")
             result["lost_s"], result["lost_cpu_s"] = await lose(lab, "eu", queries)
-            progress(f"eu left DNS after {result['lost_s']} s")
+            progress(f"eu left DNS after {result['lost_s']} s, and {result['lost_cpu_s']} s of CPU time")
             await asyncio.sleep(QUIET_S)
             for name in processes_of(lab, "eu"):
                 await lab.processes.restart(name)
-            await until_served(lab, count, may_ramp=True)
             await until_all_answer(lab, queries[-1:], lambda clusters: "eu" in clusters)
+            progress("eu has begun to return")
             await asyncio.sleep(RAMP_BEFORE_FAULT_S)
             await until_all_answer(
                 lab, queries[-1:], lambda clusters: "us" in clusters

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from gtm.health.overlay import NO_OVERLAY, Overlay, world_to_check
+from gtm.health.overlay import NO_OVERLAY, CheckedWorld, Overlay, next_checked_world
 from gtm.health.quorum import clusters_probed_by
 from gtm.model.changes import changed_keys
 from gtm.model.errors import RecordError, StaleWrite, StoreUnavailable
@@ -99,7 +99,7 @@ class WitnessLoop:
         self._stored_by_etcd_key: dict[str, bytes] | None = None
         self._wake = asyncio.Event()
         self.overlay = NO_OVERLAY
-        self._checked_world: tuple[World, Overlay, World] | None = None
+        self._checked_world: CheckedWorld | None = None
         self.checker = TargetChecker(
             witness_name, self.world_to_check, check_settings or CheckSettings(), registry, timing=settings
         )
@@ -149,10 +149,10 @@ class WitnessLoop:
 
     def world_to_check(self) -> World:
         """Return the stored state with `overlay`. The result stays the same object while both do."""
-        world, cached = self._get_world(), self._checked_world
-        if cached is None or cached[0] is not world or cached[1] is not self.overlay:
-            cached = self._checked_world = world, self.overlay, world_to_check(world, self.overlay)
-        return cached[2]
+        world, overlay, cached = self._get_world(), self.overlay, self._checked_world
+        if cached is None or cached.stored is not world or cached.overlay is not overlay:
+            cached = self._checked_world = next_checked_world(cached, world, overlay)
+        return cached.result
 
     def set_overlay(self, overlay: Overlay) -> None:
         """Check the addresses and hosts that this process has learned without etcd."""

@@ -12,6 +12,7 @@ from gtm.health.overlay import (
     NO_OVERLAY,
     SiteReport,
     load_balancer_hosts,
+    next_checked_world,
     next_overlay,
     world_to_check,
 )
@@ -204,6 +205,18 @@ def test_the_checks_cover_old_and_new_addresses_and_the_reported_hosts():
     assert checked.profiles["us"].gateways[0].addresses == (US, NEW)
     assert checked.services[WEB]["us"].exposure.ready_http_hosts
     assert NEW in find_ingresses(checked, ["us"])
+
+
+def test_only_a_change_of_the_reports_overlays_the_services_again():
+    state = fleet(LOCAL, us_pods=0)
+    overlay = results_of(state, set(), reports=agent("us", NEW)).overlay
+    first = next_checked_world(None, state, overlay)
+    later = state.evolve(clock=state.clock + 1)
+    reused = next_checked_world(first, later, replace(overlay)).result
+    assert (reused.services is first.result.services, reused.clock) == (True, later.clock)
+    for world, other in ((fleet(LOCAL), overlay), (later, NO_OVERLAY), (later, replace(overlay, reports={}))):
+        result, expected = next_checked_world(first, world, other).result, world_to_check(world, other)
+        assert (result.services, result.profiles) == (expected.services, expected.profiles)
 
 
 def test_an_address_stays_until_its_successor_passes():
