@@ -19,6 +19,8 @@ from enum import StrEnum
 from http import HTTPStatus
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from gtm.incidents.removed_names import missed_names, names_removed_by
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.change_samples import (
@@ -185,6 +187,11 @@ class _Calls:
         """The successes that are missing, or 0 if chance can explain that."""
         lost = self.missing_successes
         return lost if _is_clear(lost, self._variance, NOISE_DEVIATIONS) else 0.0
+
+    @property
+    def have_all_failed(self) -> bool:
+        """Whether the successes have ended. That shows even after a short or uneven baseline."""
+        return self.usual_successes >= MIN_CALLS / 2 and self.successes <= OUTAGE_RATIO * self.usual_successes
 
     @property
     def _variance(self) -> float:
@@ -358,8 +365,20 @@ def _calls_since(world: World, change: RecentChange) -> list[_Calls]:
     groups = defaultdict[tuple[ServiceName, bool], dict[ClusterName, ChangeSample]](dict)
     for cluster, sample in change_samples(world):
         if sample.record == change.record:
-            groups[sample.service, sample.is_tcp][cluster] = sample
+            groups[sample.service, sample.is_tcp][cluster] = _without_later_failures(sample)
     return [_Calls(*key, groups[key]) for key in sorted(groups)]
+
+
+def _without_later_failures(sample: ChangeSample) -> ChangeSample:
+    """Every change watches the shared hosts, but is not to blame for failures that a later change began."""
+
+    def would_have_shown(each: OutcomeCount) -> bool:
+        earlier_reports = (each.began_s - SETTLE_S) / (SETTLE_S / 2)
+        return each.began_after > sample.record and earlier_reports * each.new >= each.reports * MIN_CALLS
+
+    if sample.service != SHARED_HOSTS:
+        return sample
+    return replace(sample, outcomes=tuple(each for each in sample.outcomes if not would_have_shown(each)))
 
 
 def _possible_outcomes(change: RecentChange) -> frozenset[Outcome]:
@@ -412,7 +431,7 @@ def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, cal
     lacks_destination = calls.is_tcp and calls.service in change.scope.losing
     scannable = [each for _, each in blamed if _can_scanner_get(each) and not lacks_destination]
     has_others = not scannable or sum(each.new for _, each in blamed if each not in scannable) >= MIN_CALLS
-    is_proven = has_others or has_replaced or calls.lost_successes > 0
+    is_proven = has_others or has_replaced or calls.lost_successes > 0 or calls.have_all_failed
     if not (is_proven or _is_unlike_scanner(calls, count, min(each.began_s for each in scannable))):
         return
     # After the watch, only the clusters with failures have a sample.

@@ -22,7 +22,7 @@ from tests.support.failed_calls import SignalFeed
 from tests.support.gateway_world import Fleet, gateway, route, service_document
 
 WEB, CART = "shop/web", "shop/cart"
-UNKNOWN_HOST = ""
+UNKNOWN_HOST, SHARED_HOST = "", "shared"
 TCP, TCP_DENIED, TCP_CUT, SLOW = "tcp", "tcp-denied", "tcp-cut", "slow"
 _TCP_OUTCOMES = {TCP: "", TCP_DENIED: Outcome.DENIED, TCP_CUT: Outcome.CUT}
 _OUTCOMES = {
@@ -53,7 +53,9 @@ def _gateway_load(counts):
             slow.update({(service, ms): count for ms in (256, 512, 1024, 2048) if status == SLOW})
         else:
             code, outcome = status if isinstance(status, tuple) else (status, _OUTCOMES.get(status))
-            failed[FailureSeries(service, service, code, False, outcome or Outcome.BACKEND)] += count
+            name = "" if service == SHARED_HOST else service
+            series = FailureSeries(name, name, code, False, outcome or Outcome.BACKEND)
+            failed[series._replace(is_at_shared_host=service == SHARED_HOST)] += count
     return GatewayLoad(
         interval_s=INTERVAL_S,
         total_rps_by_service=dict(offered),

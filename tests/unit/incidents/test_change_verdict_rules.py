@@ -20,6 +20,7 @@ from gtm.model.signals import ABANDONED, RESPONSES_SHARD, ResponseSample, Signal
 from gtm.model.vote import WitnessHeartbeat
 from tests.support.request_streams import (
     CART,
+    SHARED_HOST,
     SLOW,
     TCP,
     TCP_CUT,
@@ -436,3 +437,30 @@ def test_no_scanner_explains_closed_connections_whose_destination_the_change_rem
     )
     streams.run(30, calls(9, TCP), calls(1, TCP_DENIED))
     assert advance(streams.world, streams.plan, change, streams.changes).state is UndoState.UNDONE
+
+
+@pytest.mark.parametrize("seed", range(5))
+def test_a_quiet_port_that_a_policy_closes_is_undone_after_an_uneven_baseline(seed):
+    streams = Streams(seed=seed).run(5, calls(1, TCP)).run(35).run(35, calls(1, TCP))
+    change = streams.change(undo_state=UndoState.WATCHING)
+    streams.run(30, calls(1, TCP_DENIED))
+    assert advance(streams.world, streams.plan, change, streams.changes).state is UndoState.UNDONE
+
+
+@rows(
+    ("pause_s", "rate", "expected"),
+    {
+        "the failures would have shown before": (40, 4, Verdict.PASSED),
+        "the changes are close together": (5, 4, UnknownCause.FAILURES),
+        "the calls are too rare to tell": (15, 0.5, UnknownCause.FAILURES),
+    },
+)
+def test_failures_at_a_shared_host_count_against_the_change_that_they_follow(pause_s, rate, expected):
+    streams, usual = (
+        Streams().run(60, calls(10), calls(10, service=CART)),
+        (calls(10), calls(10, service=CART)),
+    )
+    first = streams.change(resources=(ROUTE,))
+    second = streams.run(pause_s, *usual).change(CART, resources=(f"HTTPRoute/{CART}",))
+    streams.run(60, *usual, calls(rate, (500, Outcome.REJECTED), SHARED_HOST))
+    assert (outcome(streams, first), outcome(streams, second)) == (expected, UnknownCause.FAILURES)
