@@ -8,6 +8,7 @@ from hypothesis import strategies as st
 from msgspec import UNSET
 from msgspec.structs import replace
 
+from gtm.control.views.decision_log import decisions_between
 from gtm.model.ids import ServiceKey
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
@@ -81,7 +82,11 @@ def test_sharing_changes_no_plan_and_no_write(variants, steps):
         world = fold_batch(world, changes, revision)
         shared = compute.replan(cache, world)
         with patch.object(compute, "find_equivalents", return_value={}):
-            assert (shared.plan, shared.writes) == compute.compute_plan(world)
+            plan, writes = compute.compute_plan(world)
+        assert (shared.plan, shared.writes) == (plan, writes)
+        if cache:
+            before = cache.fleet.world, cache.plan
+            assert decisions_between(before, (world, shared.plan)) == decisions_between(before, (world, plan))
         world, cache = apply_ledger_writes(world, shared.writes), shared.plan_cache
 
 

@@ -66,11 +66,17 @@ def decisions_between(
         decisions += _liveness_decisions(name, old.clusters.get(name), new.clusters.get(name))
     shares: list[RoutingDecision] = []
     distances = Distances(new_world)
+    # Equivalent services share the parts of their plans, and so differ in the same way.
+    known: dict[tuple[int, ...], tuple[list[RoutingDecision], list[RoutingDecision]]] = {}
     for name in sorted(changed_keys(new.services, old.services)):
-        old_service = old.services.get(name)
-        new_service = new.services.get(name)
-        decisions += _health_decisions(name, old_service, new_service)
-        shares += _share_decisions(name, old_service, new_service, distances)
+        plans = old.services.get(name), new.services.get(name)
+        parts = tuple(
+            id(part) for plan in plans for part in ((plan.routes, plan.clusters) if plan else (None,))
+        )
+        if parts not in known:
+            known[parts] = list(_health_decisions(name, *plans)), _share_decisions(name, *plans, distances)
+        for found, first in zip((decisions, shares), known[parts], strict=True):
+            found += [msgspec.structs.replace(each, subject=name) for each in first]
     return decisions + shares
 
 
