@@ -214,8 +214,12 @@ def test_only_a_change_of_the_reports_overlays_the_services_again():
     later = state.evolve(clock=state.clock + 1)
     reused = next_checked_world(first, later, replace(overlay)).result
     assert (reused.services is first.result.services, reused.clock) == (True, later.clock)
-    for world, other in ((fleet(LOCAL), overlay), (later, NO_OVERLAY), (later, replace(overlay, reports={}))):
-        result, expected = next_checked_world(first, world, other).result, world_to_check(world, other)
+    for stored, other in (
+        (fleet(LOCAL), overlay),
+        (later, NO_OVERLAY),
+        (later, replace(overlay, reports={})),
+    ):
+        result, expected = next_checked_world(first, stored, other).result, world_to_check(stored, other)
         assert (result.services, result.profiles) == (expected.services, expected.profiles)
 
 
