@@ -54,7 +54,9 @@ def _is_suspect(
     change: RecentChange, incident: Incident, start: float, world: World, facts: LocalProcessHealth
 ) -> bool:
     """The judge decides. Where it has no calls to go by, the incident must begin as soon as a harm would."""
-    findings = [may_have_caused(world, change, name) for name in incident.services if change.affects(name)]
+    later = (each for each in facts.recent_changes if each.record > change.record)
+    existing = set(incident.services).difference(*(each.scope.created for each in later))
+    findings = [may_have_caused(world, change, name) for name in existing if change.affects(name)]
     if any(findings):
         return True
     is_about_calls = incident.kind in ("service-errors", "client-errors")

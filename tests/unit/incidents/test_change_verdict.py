@@ -17,7 +17,7 @@ from gtm.installer.incident_baseline import FleetIncidentStatus, PreUpgradeIncid
 from gtm.model.ids import ServiceKey
 from gtm.model.persistent_map import Map
 from gtm.model.plan import Liveness
-from gtm.model.recent_changes import ChangeSource
+from gtm.model.recent_changes import ChangeScope, ChangeSource
 from gtm.model.report import LoadReport, ServiceLoad
 from gtm.model.signals import (
     ABANDONED,
@@ -320,6 +320,8 @@ def test_an_incident_of_failing_endpoints_names_recent_changes_instead_of_a_rele
     assert "`gtm rollback 1`" in advice(change)
     assert "last release" not in advice(change)
     assert "last release" in advice(replace(change, plan_time=-3000), replace(change, undone_by=2))
+    creation = replace(change, record=2, scope=ChangeScope(created=(WEB,)))
+    assert "`gtm rollback 1`" not in advice(change, creation)
 
 
 def test_a_failing_service_does_not_look_healthy_because_of_its_old_signal():
