@@ -99,14 +99,14 @@ class LedgerWriter:
         self._track(asyncio.create_task(self._commit_then_start_next(transaction)))
 
     async def _commit_then_start_next(self, transaction: Sequence[_EncodedWrite]) -> None:
-        result = "failed"
-        with log_and_suppress("fact_not_recorded", key=transaction[0].write.key):
-            result = await self._commit(transaction)
+        result = await self._try_commit(transaction)
         if len(transaction) == 1 or result not in ("lost", "refused"):
             self._finish(transaction, result)
         elif result == "refused" or not await self._retry_without_losers(transaction):
+            # The watch may be late because this process or etcd is overloaded, so the retries take turns.
             for each in transaction:
-                self._start([each])
+                is_lost = self._is_outdated(each.write)
+                self._finish([each], "lost" if is_lost else await self._try_commit([each]))
 
     async def _retry_without_losers(self, transaction: Sequence[_EncodedWrite]) -> bool:
         """Return False if the watch shows no loser in time.
@@ -136,6 +136,11 @@ class LedgerWriter:
             ):
                 next_writes.append(queued_write)
         self.offer(next_writes)
+
+    async def _try_commit(self, transaction: Sequence[_EncodedWrite]) -> str:
+        with log_and_suppress("fact_not_recorded", key=transaction[0].write.key):
+            return await self._commit(transaction)
+        return "failed"
 
     async def _commit(self, transaction: Sequence[_EncodedWrite]) -> str:
         compares = dict.fromkeys(compare for write, _ in transaction for compare in write.compares)

@@ -223,3 +223,22 @@ async def test_writes_that_another_planner_has_recorded_are_not_retried(registry
     recorder.offer(writes)
     await _idle(recorder)
     assert (store.commits, _count(registry, "lost"), _count(registry, "recorded")) == (3, 60, 40)
+
+
+async def test_a_late_watch_ends_the_retries_of_lost_writes(registry: CollectorRegistry) -> None:
+    store = SlowStore()
+    store.gate.set()
+    writes = [_write(f"c{number}", revision=7) for number in range(20)]
+    has_watch_caught_up = False
+
+    async def catch_up_after_first_retry(*transaction):
+        nonlocal has_watch_caught_up
+        await asyncio.sleep(0)
+        has_watch_caught_up = store.commits > 0
+        return await SlowStore.commit(store, *transaction)
+
+    store.commit = catch_up_after_first_retry
+    recorder = LedgerWriter(store, registry, lambda _: has_watch_caught_up)
+    recorder.offer(writes)
+    await _idle(recorder)
+    assert (store.commits, _count(registry, "lost")) == (2, 20)
