@@ -14,6 +14,8 @@ NAMED_SHARE = 0.05
 """A change that makes gateways fail this share of the calls must be named."""
 TIME_LIMIT_S, QUIET_TIME_LIMIT_S = 30, 60
 """The second limit applies to a total outage at less than 4 requests/s."""
+_WATCH_S = 120
+"""The failures that must be named are counted during the watch."""
 _CRITICAL_SHARE = 0.3
 """gtm pages from a fifth of the calls. It measures another period than the clients, so this has a margin."""
 _TOTAL_SHARE, _SLOW_SHARE = 0.95, 0.2
@@ -75,7 +77,7 @@ class Judgement:
             and tally.flow.protocol is not Protocol.LOOKUP
         ]
 
-    def _gateways_fail(self, share: float, until_s: float = math.inf) -> bool:
+    def _gateways_fail(self, share: float, until_s: float = _WATCH_S) -> bool:
         tallies = self.in_effect(until_s)
         return self._excess(tallies, {Outcome.GATEWAY}) >= max(_MIN_NAMED_FAILURES, share * count(tallies))
 

@@ -27,6 +27,8 @@ def ruled_out(old: Document | None, new: Document) -> Iterator[Outcome]:
             yield from (Outcome.UNROUTED, Outcome.DENIED)
         if fields <= _LIMITS:
             yield Outcome.BACKEND
+        if fields <= {"rate_limits"}:
+            yield Outcome.REJECTED  # Envoy flags a rate limit's response, whatever its status.
     elif isinstance(new, VirtualService) and new.spec.http and not (new.spec.tcp or new.spec.tls):
         if old is None:
             yield from _ruled_out_by_rules(new.spec.hosts, (), new.spec.http)

@@ -65,6 +65,12 @@ def test_only_a_proof_rules_out_a_failure(old, new, possible):
     assert ALL - set(ruled_out(old, new)) == possible
 
 
+def test_only_a_rate_limit_cannot_reject_calls_in_another_way():
+    quota = web(rateLimits={"rules": [{"name": "a", "requests": 1, "per": "1s"}], "status": 500})
+    assert "rejected" in set(ruled_out(web(), quota))
+    assert "rejected" not in set(ruled_out(web(), web(adaptiveConcurrency={})))
+
+
 def test_the_scope_lists_the_outcomes_by_resource():
     ((name, outcomes),) = change_scope(World(), [routes(rule()), web()], ()).ruled_out
     assert (name, set(outcomes)) == ("VirtualService/shop/web", ALL)
