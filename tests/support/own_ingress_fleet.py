@@ -45,6 +45,18 @@ FAST_WITNESS = {
     "lease": "10s",
     "heartbeat": "2s",
 }
+_API_SERVER_SLICE = {
+    "apiVersion": "discovery.k8s.io/v1",
+    "kind": "EndpointSlice",
+    "metadata": {
+        "namespace": "default",
+        "name": "kubernetes",
+        "labels": {"kubernetes.io/service-name": "kubernetes"},
+    },
+    "addressType": "IPv4",
+    "endpoints": [],
+}
+"""An API server on loopback publishes no slice, and an agent reports a cluster without one as broken."""
 
 
 def resource(kind: str, name: str, **spec: object) -> dict:
@@ -212,7 +224,7 @@ class Fleet:
 
 async def _start_cluster(stack: AsyncExitStack, name: str) -> Cluster:
     cluster = await stack.enter_async_context(running_cluster(name))
-    await cluster.plane.apply(definition("Gateway"), definition("HTTPRoute"))
+    await cluster.plane.apply(definition("Gateway"), definition("HTTPRoute"), _API_SERVER_SLICE)
     if name == "eu":
         await cluster.plane.kubectl("apply", "--server-side", "-f", str(ROOT / "deploy" / "crds" / "gtm"))
     await cluster.plane.kubectl("wait", "--for=condition=Established", "--timeout=90s", "crd", "--all")
