@@ -270,7 +270,7 @@ def judge(
         *(doubt for calls in measured for doubt in _doubts_about_calls(change, calls)),
         *(
             each
-            for each in _other_doubts(world, plan, change, tested)
+            for each in _other_doubts(world, plan, change, measured)
             if not each.service or is_wanted(each.service)
         ),
         *_unmeasured(world, plan, change, tested if services is None else change.scope.losing),
@@ -556,14 +556,24 @@ def _can_hide_harm(calls: _Calls, each: _Excess) -> bool:
     return calls.successes > 0 and calls.most_harm(each) >= max(MIN_CALLS, _HIDDEN_SHARE * calls.successes)
 
 
+def _are_background_errors(calls: _Calls, clusters: Collection[ClusterName]) -> bool:
+    """Return whether these clusters' failures are few, and the same as before the change."""
+    samples = [calls.samples.get(cluster) for cluster in clusters]
+    usual = [each for each in samples if each and not any(one.reports for one in each.failures)]
+    return len(usual) == len(samples) and sum(each.calls for each in usual) < _HIDDEN_SHARE * calls.successes
+
+
 def _other_doubts(
-    world: World, plan: RoutingPlan, change: RecentChange, tested: Collection[ServiceName]
+    world: World, plan: RoutingPlan, change: RecentChange, measured: Sequence[_Calls]
 ) -> Iterator[_Doubt]:
     if names := names_removed_by(world, change):
         yield _Doubt(
             UnknownCause.FAILURES, f"clients still ask for the removed name {abbreviate_names(names)}"
         )
-    failing = failing_callers(world)
+    failing, tested = failing_callers(world), {calls.service for calls in measured if _is_tested(calls)}
+    for calls in () if change.undoes else measured:
+        if not calls.is_tcp and _are_background_errors(calls, failing.get(calls.service, ())):
+            failing.pop(calls.service, None)
     for name in sorted(filter(change.affects, {*plan.services, *failing})):
         if disturbance := _disturbance(world, plan, name):
             yield _Doubt(UnknownCause.DISTURBED, disturbance, name)

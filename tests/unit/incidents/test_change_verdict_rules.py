@@ -103,6 +103,28 @@ def test_an_address_list_that_omits_one_clusters_callers_is_an_incident_until_it
     assert outcome(streams, undo) is Verdict.PASSED
 
 
+@rows(
+    ("before", "after", "fields", "expected"),
+    {
+        "a few have failed all along": (calls(0.5, 500), calls(0.5, 500), {}, Verdict.PASSED),
+        "many have failed all along": (calls(5, 500), calls(5, 500), {}, UnknownCause.FAILURES),
+        "they begin to fail": (calls(0.5), calls(0.5, 500), {}, UnknownCause.FAILURES),
+        "they fail in a new way": (calls(0.5, 500), calls(0.5, 404), {}, UnknownCause.FAILURES),
+        "an undo should have helped": (
+            calls(0.5, 500),
+            calls(0.5, 500),
+            {"undoes": 7},
+            UnknownCause.FAILURES,
+        ),
+    },
+)
+def test_a_cluster_whose_calls_all_fail_beside_a_busy_one(before, after, fields, expected):
+    busy = calls(40, cluster="us")
+    streams = Streams().run(90, before, busy)
+    change = streams.change(**fields)
+    assert outcome(streams.run(120, after, busy), change) is expected
+
+
 def test_a_partial_failure_that_survives_its_undo_has_not_recovered():
     streams = Streams().run(60, calls(10))
     change = streams.change()
