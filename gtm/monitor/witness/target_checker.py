@@ -553,7 +553,7 @@ class TargetChecker:
                     target=target,
                     address=address,
                     healthy=health.healthy,
-                    reason=health.reason,
+                    reason="" if health.healthy else health.reason,
                 )
         if _health_of(results) != _health_of(before):
             self._notify()
