@@ -182,3 +182,20 @@ async def test_without_etcd_no_view_is_green(screen):
         assert good == idle
     finally:
         await screen.etcd.members[0].start()
+
+
+async def test_a_view_that_needs_etcd_says_so_in_plain_words(screen):
+    browser = screen.browser
+    await screen.show("gateways")
+    await browser.until(IS_LIVE)
+    await screen.etcd.members[0].kill()
+    try:
+        await browser.until_text("m1 cannot reach etcd")
+        await browser.run("location.hash = '#/drills'")
+        await browser.until_text("This view has no data")
+        await browser.until("document.querySelector('.alarms [role=alert]')")
+        alerts = await browser.run("document.querySelector('.alarms').innerText")
+        assert "This view needs etcd, which is unreachable." in alerts
+        assert "UNAVAILABLE" not in alerts
+    finally:
+        await screen.etcd.members[0].start()

@@ -47,11 +47,17 @@ function elsewhere(status) {
 
 const alert = (text) => h("p", { class: "alarm", role: "alert" }, prose(text));
 
+// Without etcd, the server's message is the etcd client's error, which tells the user nothing more.
+function failureText(error, status) {
+  if (error.status === 503 && status?.etcd_connected === false) return "This view needs etcd, which is unreachable.";
+  return error.status ? error.message : "A request for this view got no response.";
+}
+
 export function notices({ status, fault }, { name, error }, { dataAt, isOffline, isGrey, isFrozen }) {
   const origin = status ? `This page shows what ${serverName(status)} knew at ${moment(dataAt / 1000)}, which may no longer be true. ` : "";
   if (isOffline) return alert(`${fault?.status ? `The request to ${location.host} failed: ${fault.message}` : `No response from ${location.host}`}. ${origin}${elsewhere(status)}`);
   return [
-    error && alert(error.status ? error.message : "A request for this view got no response."),
+    error && alert(failureText(error, status)),
     isGrey && status && alert(`${origin}Newer data has not arrived.`),
     isFrozen && h("p", { class: "alarm held" },
       `${serverName(status)} ${status.etcd_connected ? "cannot update its state" : "cannot reach etcd"}, so the health on this page is ${duration(status.state_age_s)} old. `,
