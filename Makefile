@@ -13,12 +13,12 @@ export PIP_DISABLE_PIP_VERSION_CHECK := 1
 # Tests and the lab start hundreds of processes. Without cached bytecode, each would compile its imports again.
 export PYTHONDONTWRITEBYTECODE :=
 
-.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries soak-certificates check format reference golden test-upgrade test-install test-newest-dependencies test-newest-python newest-kubernetes pictures bench-tools bench bench-all fuzz fuzz-api mutate endurance distance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander bad-changes access disaster release lock clean
+.PHONY: help setup demo demo-full test test-all test-quick coverage soak soak-store soak-retries soak-certificates check format reference golden test-upgrade test-install test-newest-dependencies newest-kubernetes pictures bench-tools bench bench-all fuzz fuzz-api mutate endurance distance drills older-envoy older-kubernetes kubernetes-tools test-kubernetes test-etcd test-kind test-faults test-properties simulate bystander bad-changes access disaster release lock clean
 
 help: ## List the targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / {printf "  %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
-setup: .venv/.installed ## Create .venv and install etcd (needs Python 3.11 or later, make and git)
+setup: .venv/.installed ## Create .venv and install etcd (needs Python 3.15 or later, make and git)
 	@.ci/setup etcd
 
 .venv/.installed: .ci/requirements.lock .ci/setup .ci/envoy_stubs.py pyproject.toml cluster-agents/pyproject.toml
@@ -158,10 +158,6 @@ test-install: setup ## Install gtm from the directory, a wheel and a git URL, an
 test-newest-dependencies: setup ## Install with the newest releases of all dependencies, and run the README's example (needs PyPI)
 	@$(BIN)/python -m tests.install.without_compiler $(BIN)/python
 
-test-newest-python: setup ## Install from wheels without a compiler on the newest Python, and run the README's example (needs micromamba)
-	@.ci/setup newest-python
-	@$(BIN)/python -m tests.install.without_compiler .cache/newest-python/bin/python
-
 soak: test-upgrade soak-store soak-retries soak-certificates endurance drills ## Run all long tests that CI leaves out (more than an hour)
 
 older-envoy: setup ## Run the gateway tests with Envoy 1.36 and 1.37
@@ -181,7 +177,7 @@ release: .venv/.installed ## Build wheels, images, charts, SBOMs and checksums i
 	rm -rf dist
 	@.ci/release dist
 
-COMPILE := uv pip compile --quiet --universal --python-version 3.11 --generate-hashes --no-header --no-annotate \
+COMPILE := uv pip compile --quiet --universal --python-version 3.15 --generate-hashes --no-header --no-annotate \
 	--no-emit-index-url
 
 lock: setup ## Regenerate the hashed lock files for development and the images

@@ -16,7 +16,7 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 240
     container:
-      image: buildpack-deps:bookworm
+      image: python:3.15-bookworm
       # The tests create network namespaces and firewall rules.
       options: --privileged --init --shm-size 1g
     steps:
@@ -29,10 +29,7 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       - name: Prepare the container
-        run: |
-          git config --system --add safe.directory '*'
-          apt-get update
-          apt-get install -y --no-install-recommends python3-venv
+        run: git config --system --add safe.directory '*'
       - run: .ci/run "$SUITES"
         env:
           SUITES: ${{ inputs.suites }}

@@ -12,14 +12,10 @@ jobs:
     runs-on: ubuntu-24.04
     timeout-minutes: 30
     container:
-      image: buildpack-deps:bookworm
+      image: python:3.15-bookworm
       options: --init
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
-      - name: Prepare the container
-        run: |
-          apt-get update
-          apt-get install -y --no-install-recommends python3-venv
       - run: make test-newest-dependencies

@@ -57,7 +57,7 @@ class GatewayIdentityFiles(IdentityFiles):
         try:
             pem = (self._saved_bundle / BUNDLE_FILE).read_bytes() + b"\n" + loaded.bundle_pem
             bundle = bundle_from_pem(pem, loaded.spiffe_id.trust_domain)
-        except (OSError, WireError):
+        except OSError, WireError:
             return None
         bundle = replace(bundle, x509_authorities=tuple(dict.fromkeys(bundle.x509_authorities)))
         completed = replace(loaded, bundle=bundle, bundle_pem=bundle.pem())

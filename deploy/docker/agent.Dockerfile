@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # The cluster agent's image. Build it from the repository root:
 #   docker build -f deploy/docker/agent.Dockerfile -t gtm-cluster-agent:$(gtm version) .
-ARG PYTHON=docker.io/library/python:3.13.15-slim-bookworm
+ARG PYTHON=docker.io/library/python:3.15.1-slim-bookworm
 
 FROM ${PYTHON} AS build
 WORKDIR /source

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 # The image for managers, DNS nodes and the CLI. Build it from the repository root:
 #   docker build -f deploy/docker/manager.Dockerfile -t gtm-manager:$(gtm version) .
-ARG PYTHON=docker.io/library/python:3.13.15-slim-bookworm
+ARG PYTHON=docker.io/library/python:3.15.1-slim-bookworm
 
 FROM ${PYTHON} AS build
 # Only /opt/gtm is copied to the final image.

@@ -55,7 +55,7 @@ spec:
       containers:
         # Replace this with your application. It must listen only on 127.0.0.1, or callers can bypass the sidecar.
         - name: payments
-          image: docker.io/library/python:3.13-slim
+          image: docker.io/library/python:3.15-slim
           command: [python, -m, http.server, --bind, 127.0.0.1, --directory, /tmp, "8080"]
           env:
             - {name: http_proxy, value: "http://127.0.0.1:15001"}

@@ -248,7 +248,7 @@ class ApiClient:
         try:
             response = await self._exchange("GET", url, None, {}, timeout, lambda _lines: None)
             return bool(_decode_or_raise(*response)["etcd_connected"])
-        except (aiohttp.ClientError, TimeoutError, OSError, GtmError):
+        except aiohttp.ClientError, TimeoutError, OSError, GtmError:
             return False
 
     async def _request(

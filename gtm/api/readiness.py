@@ -75,7 +75,7 @@ async def _is_change(request: web.Request, route: ApiRoute) -> bool:
         return False
     try:
         return not msgspec.json.decode(await request.read(), type=_DryRun).dry_run
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return False  # the handler rejects this body
 
 

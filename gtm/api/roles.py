@@ -40,7 +40,7 @@ class Role(StrEnum):
     ADMIN = "admin"
     """Can change trust resources, confirm pending deletions and override safety checks with a reason."""
 
-    def includes(self, other: "Role") -> bool:
+    def includes(self, other: Role) -> bool:
         """Return whether this role has every permission of `other`."""
         order = list(Role)
         return order.index(self) >= order.index(other)

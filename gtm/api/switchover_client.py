@@ -92,7 +92,7 @@ class SwitchoverRun:
             self.on_progress("running the command")
             try:
                 await self.command(plan)
-            except (GtmError, OSError):
+            except GtmError, OSError:
                 with suppress(GtmError):
                     await self._wait("command-failed", self.timeout_s)
                 raise

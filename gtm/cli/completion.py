@@ -28,7 +28,7 @@ def _complete(context: typer.Context, resource_kind: str, incomplete: str) -> li
     """Return NAMESPACE/NAME for each resource, or NAME if the user has started to type that."""
     try:
         resources = asyncio.run(_list_names(context, resource_kind))
-    except (GtmError, OSError):
+    except GtmError, OSError:
         return []
     selected_namespace = context.params.get("namespace")
     matches = set()

@@ -34,7 +34,7 @@ def unique_namespace(resource_name: str, matching_namespaces: Iterable[str]) -> 
     return candidates[0] if candidates else ""
 
 
-async def find_namespace(client: "ApiClient", kind: str, name: str, *, include_implied: bool = False) -> str:
+async def find_namespace(client: ApiClient, kind: str, name: str, *, include_implied: bool = False) -> str:
     """Return the namespace of the only `kind` resource called `name`, or '' if there is none.
 
     `include_implied` includes the services that clusters export without a GlobalService.
@@ -43,7 +43,7 @@ async def find_namespace(client: "ApiClient", kind: str, name: str, *, include_i
     return unique_namespace(name, (resource["metadata"]["namespace"] for resource in resources))
 
 
-async def resolve_service(client: "ApiClient", service_or_host: str, namespace: str = "") -> ServiceKey:
+async def resolve_service(client: ApiClient, service_or_host: str, namespace: str = "") -> ServiceKey:
     """Return the service with this name or host. The manager is not asked for a name with a namespace."""
     namespace, name = split_name(service_or_host, namespace)
     if not name or "/" in namespace or service_or_host.startswith("/"):
@@ -56,7 +56,7 @@ async def resolve_service(client: "ApiClient", service_or_host: str, namespace: 
     return ServiceKey(namespace, name)
 
 
-async def _service_of_host(client: "ApiClient", host_name: str, namespace_filter: str) -> ServiceKey:
+async def _service_of_host(client: ApiClient, host_name: str, namespace_filter: str) -> ServiceKey:
     """Return the service that lists the host, or else the closest wildcard above it."""
     services = await client.get("documents", kind="GlobalService", implied="true")
     labels = host_name.lower().removesuffix(".").split(".")

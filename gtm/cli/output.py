@@ -11,7 +11,7 @@ from enum import StrEnum
 from functools import partial, wraps
 from inspect import signature
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Concatenate, NoReturn, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Concatenate, NoReturn
 
 import msgspec
 import typer
@@ -43,9 +43,6 @@ EXIT_USAGE = 2
 EXIT_REFUSED = 3
 EXIT_UNREACHABLE = 6
 EXIT_INTERRUPTED = 130
-P = ParamSpec("P")
-R = TypeVar("R")
-E = TypeVar("E", bound=BaseException)
 _ApiCommand = Callable[Concatenate["ApiAccess", ...], Coroutine[object, object, None]]
 NARROW_COLUMNS = 60
 """Below this width, table cells would wrap in the middle of words."""
@@ -114,7 +111,7 @@ def api_client(
     token_file: Path | None = None,
     *,
     break_glass: bool = False,
-) -> "ApiClient":
+) -> ApiClient:
     """Return an API client from flags, the environment, the running `gtm up` or lab, or the saved fleet.
 
     Raises ConfigError. With `break_glass`, the API runs in this process against the etcd that GTM_ETCD names.
@@ -160,7 +157,7 @@ def _saved_fleet_hints() -> list[str]:
     return [f"To reach the saved fleet {fleet.domain} through Kubernetes, unset GTM_API."] if fleet else []
 
 
-def _saved_fleet_client(identity_dir: Path | None, token_file: Path | None) -> "ApiClient | None":
+def _saved_fleet_client(identity_dir: Path | None, token_file: Path | None) -> ApiClient | None:
     from gtm.installer.connection import FleetClient  # lazy: commands with --api need no installer
     from gtm.installer.saved_fleet import load_saved_fleet
 
@@ -201,7 +198,7 @@ def local_dns_servers() -> tuple[str, ...]:
     return running.dns if running else ()
 
 
-def _break_glass_client(identity_dir: Path | None) -> "ApiClient":
+def _break_glass_client(identity_dir: Path | None) -> ApiClient:
     from gtm.manager.break_glass import BreakGlassClient  # lazy: it imports the planner
 
     text = os.environ.get("GTM_ETCD", "")
@@ -390,7 +387,7 @@ def exit_code(error: BaseException) -> int | None:
             return EXIT_FAILED
 
 
-def command(function: Callable[P, Coroutine[Any, Any, R]]) -> Callable[P, R]:
+def command[**P, R](function: Callable[P, Coroutine[Any, Any, R]]) -> Callable[P, R]:
     """Wrap an async command so that gtm errors become a message and an exit code."""
 
     @wraps(function)
@@ -409,7 +406,7 @@ class ApiAccess:
     token_file: TokenFileOption = None
     break_glass: BreakGlassOption = False
 
-    def connect(self) -> "ApiClient":
+    def connect(self) -> ApiClient:
         return api_client(self.api, self.identity, self.token_file, break_glass=self.break_glass)
 
 
@@ -451,7 +448,7 @@ def api_command(function: _ApiCommand, *, break_glass: bool = False) -> Callable
 break_glass_command = partial(api_command, break_glass=True)
 
 
-def sync_command(blocking_function: Callable[P, R]) -> Callable[P, R]:
+def sync_command[**P, R](blocking_function: Callable[P, R]) -> Callable[P, R]:
     """Wrap a synchronous command so that gtm errors become a message and an exit code."""
 
     @wraps(blocking_function)
@@ -461,7 +458,7 @@ def sync_command(blocking_function: Callable[P, R]) -> Callable[P, R]:
     return run
 
 
-def exit_on_error(call: Callable[[], R]) -> R:
+def exit_on_error[R](call: Callable[[], R]) -> R:
     """Return the result of `call`, or print its error and exit. Ctrl-C exits with 130."""
     try:
         return call()
@@ -491,7 +488,7 @@ def exit_with_error(error: BaseException) -> NoReturn:
     fail(code, *lines, *(_saved_fleet_hints() if code == EXIT_UNREACHABLE else ()))
 
 
-def leaf_errors(group: BaseExceptionGroup[E]) -> Iterator[E]:
+def leaf_errors[E: BaseException](group: BaseExceptionGroup[E]) -> Iterator[E]:
     for error in group.exceptions:
         if isinstance(error, BaseExceptionGroup):
             yield from leaf_errors(error)

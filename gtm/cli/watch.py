@@ -9,7 +9,7 @@ import asyncio
 import sys
 import time
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Annotated, Any, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
 import typer
@@ -36,11 +36,10 @@ _MAX_RETRY_DELAY_S = 1.0
 _CLEAR = "\x1b[H\x1b[2J"
 
 Row = dict[str, Any]
-Value = TypeVar("Value")
 
 
-async def watch(
-    client: "ApiClient",
+async def watch[Value](
+    client: ApiClient,
     api_path: str,
     print_table: Callable[[Value, Console], None],
     to_lines: Callable[[Value], dict[str, str]],
@@ -79,7 +78,7 @@ async def watch(
         listener_task.cancel()
 
 
-async def _listen(client: "ApiClient", change_event: asyncio.Event) -> None:
+async def _listen(client: ApiClient, change_event: asyncio.Event) -> None:
     """Set `change_event` at every event, and about once a second while the event stream is down."""
     from gtm.api.client import ApiThrottled
     from gtm.runtime.retry import Backoff
@@ -98,7 +97,7 @@ async def _listen(client: "ApiClient", change_event: asyncio.Event) -> None:
         await backoff.wait(retry_after_s)
 
 
-def _frame(
+def _frame[Value](
     value: Value,
     print_table: Callable[[Value, Console], None],
     current_line_by_item: dict[str, str],

@@ -9,7 +9,7 @@ import asyncio
 import time
 from collections.abc import Callable
 from contextlib import aclosing, suppress
-from typing import TYPE_CHECKING, TypeVar
+from typing import TYPE_CHECKING
 
 import msgspec
 from msgspec.structs import replace
@@ -33,7 +33,6 @@ from gtm.store.protocol import Compare, Delete, Entry, Listing, Put, Store, Stor
 if TYPE_CHECKING:
     from gtm.identity.signed_text import SigningIdentity
 
-_T = TypeVar("_T")
 _MAX_ORDERS = 1000
 """Per cluster. Beyond this, the oldest orders that their callers failed to delete are deleted."""
 _RECHECK_S = 1.0
@@ -48,7 +47,7 @@ _HISTORY_LOST = HookResult(
 class HookOrders:
     """Keep one instance: only the instance that wrote an order signs it again for a restarted agent."""
 
-    def __init__(self, store: Store, signer: "Callable[[], SigningIdentity | None]") -> None:
+    def __init__(self, store: Store, signer: Callable[[], SigningIdentity | None]) -> None:
         self._store = store
         self._signer = signer
         self._own_permits: dict[str, tuple[HookPermit, float]] = {}
@@ -206,5 +205,5 @@ def _keys(cluster: str, order_id: str) -> tuple[str, str, str]:
     )
 
 
-def _decode(entry: Entry | StoreKeyChange | None, record_type: type[_T]) -> _T | None:
+def _decode[T](entry: Entry | StoreKeyChange | None, record_type: type[T]) -> T | None:
     return decode_or_none(entry.value, record_type) if entry else None

@@ -70,7 +70,7 @@ class Manager(Protocol):
         """Return the settings in resources that cannot be honoured, with the reasons."""
         ...
 
-    def signer(self) -> "Identity | None":
+    def signer(self) -> Identity | None:
         """Return the identity that signs orders for agents, or None if agents would not trust it."""
         ...
 
@@ -92,10 +92,10 @@ class KeepsPlanCache(Protocol):
     """A process whose planner keeps its intermediate results."""
 
     @property
-    def plan_cache(self) -> "PlanCache | None": ...
+    def plan_cache(self) -> PlanCache | None: ...
 
 
-def plan_cache_of(manager: object) -> "PlanCache | None":
+def plan_cache_of(manager: object) -> PlanCache | None:
     """Return a cache for `replan`, whose result is the same with the cache of any state, or with none."""
     return manager.plan_cache if isinstance(manager, KeepsPlanCache) else None
 

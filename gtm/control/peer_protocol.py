@@ -19,7 +19,7 @@ class Peers(Protocol):
     """The other nodes. No method raises an error for a peer that is down."""
 
     @property
-    def drills(self) -> "DrillRepository":
+    def drills(self) -> DrillRepository:
         """A repository that takes each step of a drill on the peers too."""
         ...
 
@@ -63,7 +63,7 @@ def peers_of(manager: object) -> Peers | None:
     return manager.peers() if isinstance(manager, _MayHavePeers) else None
 
 
-def drill_repository(manager: Manager) -> "DrillRepository":
+def drill_repository(manager: Manager) -> DrillRepository:
     """Return the repository through which a drill runs."""
     from gtm.control.drills.repository import DrillRepository  # Its safety checks import this module.
 

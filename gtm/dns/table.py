@@ -201,7 +201,7 @@ def _update_zone_tables(
     if previous_inputs.layout.external_addresses != external_addresses:
         return None
     if len(zones) != len(previous_inputs.layout.zones) or any(
-        map(is_not, zones, previous_inputs.layout.zones)
+        map(is_not, zones, previous_inputs.layout.zones, strict=False)
     ):
         return None
     tables = dict(previous.zones)

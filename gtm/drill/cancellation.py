@@ -3,9 +3,6 @@
 
 import asyncio
 from collections.abc import Coroutine
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
 def clear_cancellation() -> None:
@@ -15,7 +12,7 @@ def clear_cancellation() -> None:
     task.uncancel()
 
 
-async def run_uncancellable(work: Coroutine[object, object, T]) -> tuple[T, bool]:
+async def run_uncancellable[T](work: Coroutine[object, object, T]) -> tuple[T, bool]:
     """Finish `work` despite cancellation. Return its result and whether cancellation was requested."""
     task = asyncio.ensure_future(work)
     was_cancelled = False
@@ -28,7 +25,7 @@ async def run_uncancellable(work: Coroutine[object, object, T]) -> tuple[T, bool
     return task.result(), was_cancelled
 
 
-async def run_until_cancelled(work: Coroutine[object, object, T]) -> tuple[T | None, bool]:
+async def run_until_cancelled[T](work: Coroutine[object, object, T]) -> tuple[T | None, bool]:
     """Return the result of `work` (None if cancelled) and whether it was cancelled."""
     try:
         return await work, False

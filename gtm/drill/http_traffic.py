@@ -71,7 +71,7 @@ class HttpProbeTraffic:
         plan: DrillClientPlan | None = None,
         allowed_networks: Sequence[str] | None = None,
         secrets_dir: Path | None = None,
-    ) -> "HttpProbeTraffic | None":
+    ) -> HttpProbeTraffic | None:
         """Return a generator for the scenario's `http` probes, or None if it has none."""
         probes = spec.steady_state_hypothesis.probes
         http_probes = [probe for probe in probes if isinstance(probe.provider, HttpProvider)]

@@ -145,7 +145,7 @@ class DrillFleetStatus(msgspec.Struct, frozen=True, kw_only=True):
         unforced = self.without(self.unrelated_incidents(scope))
         return bool(unforced.blocking_alerts(accepted)) and not forced.blocking_alerts(accepted)
 
-    def without(self, ignored_incidents: Sequence[Incident]) -> "DrillFleetStatus":
+    def without(self, ignored_incidents: Sequence[Incident]) -> DrillFleetStatus:
         """Return the status without these incidents, except for those that have become worse."""
         known = {incident.id: incident for incident in ignored_incidents}
         ignored = {

@@ -10,7 +10,6 @@ import time
 from collections.abc import Callable, Coroutine, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 import aiohttp
 import msgspec
@@ -48,7 +47,6 @@ from gtm.model.incident import Incident
 from gtm.runtime.retry import Backoff
 from gtm.runtime.waiting import cancel_and_wait
 
-T = TypeVar("T")
 _CountsByGateway = dict[str, measurements.GatewayCounts]
 TICK_S = 1.0
 STEADY_WITHIN_S = 15.0
@@ -316,7 +314,7 @@ class Runner:
                 await self._send_heartbeat(drill)  # it may have taken a while
             await self._wait_and_monitor(drill, action.pauses.after)
 
-    async def _with_heartbeats(self, drill: _DrillContext, work: Coroutine[object, object, T]) -> T:
+    async def _with_heartbeats[T](self, drill: _DrillContext, work: Coroutine[object, object, T]) -> T:
         """Keep the lock during a long step, such as a promotion. An abort takes effect after the step."""
 
         async def send_heartbeats() -> None:
@@ -382,7 +380,7 @@ class Runner:
             try:
                 async with asyncio.timeout(MANAGER_TIMEOUT_S):
                     return await self._control.unserved(service)
-            except (GtmError, TimeoutError):
+            except GtmError, TimeoutError:
                 if self.phase.isdigit() and may_disrupt_managers(spec, is_lab=self._fault_injector.lab):
                     return ()
                 raise

@@ -47,7 +47,7 @@ def strip_fetch_metadata(stored_bundle_json: str) -> str:
     """Return the record without its fetch metadata, so that the text changes only when the bundle does."""
     try:
         document = json.loads(stored_bundle_json)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return stored_bundle_json
     if not isinstance(document, dict) or not isinstance(document.get(_MEMBER), dict):
         return stored_bundle_json

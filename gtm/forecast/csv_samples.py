@@ -175,7 +175,7 @@ def _parse_time(line_number: int, cell: str, default_timezone: tzinfo, *, day_fi
             f"{'20' * (len(year) == 2)}{year}-{month:0>2}-{day:0>2}T{hour:02}{clock[2]}{offset}"
         )
         return parsed.replace(tzinfo=parsed.tzinfo or default_timezone).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise error from None
 
 

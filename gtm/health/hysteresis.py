@@ -9,13 +9,9 @@ pass of a new row takes effect at once.
 """
 
 from dataclasses import dataclass
-from typing import Generic, NamedTuple, Never, SupportsInt, TypeVar
+from typing import NamedTuple, Never, SupportsInt
 
 from gtm.model.errors import ConfigError
-
-Check = TypeVar("Check")
-Result = TypeVar("Result", bound=SupportsInt)
-Result_co = TypeVar("Result_co", bound=SupportsInt, covariant=True)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -38,7 +34,7 @@ class RiseFallThresholds:
             raise ConfigError(errors)
 
 
-class ProbeState(NamedTuple, Generic[Result_co]):
+class ProbeState[Result_co: SupportsInt](NamedTuple):
     """One row of the table."""
 
     confirmed: Result_co | None = None
@@ -54,7 +50,7 @@ class ProbeState(NamedTuple, Generic[Result_co]):
 UNKNOWN: ProbeState[Never] = ProbeState()
 
 
-def next_probe_state(
+def next_probe_state[Result: SupportsInt](
     state: ProbeState[Result], result: Result, thresholds: RiseFallThresholds
 ) -> ProbeState[Result]:
     """Return the row after one more result. A result of the confirmed grade replaces the confirmed one."""
@@ -70,7 +66,7 @@ def next_probe_state(
     return confirm(state) if len(state.contrary) >= needed else state
 
 
-def confirm(state: ProbeState[Result]) -> ProbeState[Result]:
+def confirm[Result: SupportsInt](state: ProbeState[Result]) -> ProbeState[Result]:
     """Confirm the smallest change that all contrary results show. The results after it keep counting."""
     grades = [int(result) for result in state.contrary]
     is_better = state.confirmed is not None and grades[0] > int(state.confirmed)
@@ -79,7 +75,7 @@ def confirm(state: ProbeState[Result]) -> ProbeState[Result]:
     return ProbeState(state.contrary[index], state.contrary[index + 1 :])
 
 
-class ProbeTable(dict[tuple[str, Check], ProbeState[Result]]):
+class ProbeTable[Check, Result: SupportsInt](dict[tuple[str, Check], ProbeState[Result]]):
     """The rows by address and check. An address can have any number of checks. A missing row is undecided."""
 
     def __missing__(self, key: tuple[str, Check]) -> ProbeState[Result]:

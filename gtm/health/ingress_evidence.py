@@ -18,7 +18,7 @@ class History(NamedTuple):
     best: Grade | None = None
     had_valid_certificate: bool = False
 
-    def at(self, path: str) -> "History":
+    def at(self, path: str) -> History:
         """Of another path, only the fact that the host has given no 5xx carries over."""
         return self._replace(path=path, best=self.best and min(self.best, Grade.NOT_FOUND))
 

@@ -68,7 +68,7 @@ def is_root(certificate: x509.Certificate) -> bool:
 def _has_key(certificate: x509.Certificate, curves: Sequence[str]) -> bool:
     try:
         key = certificate.public_key()
-    except (UnsupportedAlgorithm, ValueError):
+    except UnsupportedAlgorithm, ValueError:
         return False
     if isinstance(key, rsa.RSAPublicKey):
         return key.key_size >= _MIN_RSA_BITS
@@ -78,7 +78,7 @@ def _has_key(certificate: x509.Certificate, curves: Sequence[str]) -> bool:
 def _key_type(certificate: x509.Certificate) -> str:
     try:
         key = certificate.public_key()
-    except (UnsupportedAlgorithm, ValueError):
+    except UnsupportedAlgorithm, ValueError:
         return "unknown"
     if isinstance(key, rsa.RSAPublicKey):
         return f"{key.key_size}-bit RSA"

@@ -8,7 +8,6 @@ bundle of a single trust domain.
 from collections.abc import Iterable
 from datetime import datetime
 from itertools import pairwise
-from typing import TypeVar
 
 from cryptography import x509
 from cryptography.x509.oid import ExtendedKeyUsageOID
@@ -21,8 +20,6 @@ SVID_FILE_NAMES = ("svid.pem", "key.pem", BUNDLE_FILE)
 """The file names of an SVID's certificate chain, private key and trust bundle."""
 SECRET_NAMES = ("tls.crt", "tls.key", "ca.crt")
 """Keys of a Kubernetes Secret of type kubernetes.io/tls, as cert-manager fills it."""
-
-E = TypeVar("E", bound=x509.ExtensionType)
 
 
 def load_certificate(der: bytes) -> x509.Certificate:
@@ -162,7 +159,9 @@ def _check_purposes(extensions: x509.Extensions) -> None:
         raise WireError("extended key usage must include both serverAuth and clientAuth")
 
 
-def _find(extensions: x509.Extensions, extension_type: type[E]) -> x509.Extension[E] | None:
+def _find[E: x509.ExtensionType](
+    extensions: x509.Extensions, extension_type: type[E]
+) -> x509.Extension[E] | None:
     try:
         return extensions.get_extension_for_class(extension_type)
     except x509.ExtensionNotFound:

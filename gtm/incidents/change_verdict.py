@@ -112,7 +112,7 @@ class Harm:
     def is_critical(self) -> bool:
         return self.share >= _CRITICAL_SHARE and not self.may_be_scanner
 
-    def is_like(self, other: "Harm") -> bool:
+    def is_like(self, other: Harm) -> bool:
         shares_outcome = self.outcomes == other.outcomes or not self.outcomes.isdisjoint(other.outcomes)
         return self.service == other.service and shares_outcome
 

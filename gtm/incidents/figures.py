@@ -27,7 +27,7 @@ class SilentClusters(NamedTuple):
     lost_by_quorum: frozenset[str] = frozenset()
 
     @classmethod
-    def of(cls, plan: RoutingPlan) -> "SilentClusters":
+    def of(cls, plan: RoutingPlan) -> SilentClusters:
         """Return the silent clusters of a plan."""
 
         def having(liveness: Liveness) -> frozenset[str]:

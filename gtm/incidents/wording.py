@@ -62,7 +62,7 @@ def _describe_shares(percent_by_cluster: Mapping[str, int]) -> str:
     return abbreviate_names([f"{cluster} {percent_by_cluster[cluster]} %" for cluster in ranked])
 
 
-def describe_traffic_split(split: "FleetTrafficSplits", services: Iterable[str]) -> str:
+def describe_traffic_split(split: FleetTrafficSplits, services: Iterable[str]) -> str:
     """Describe the planned shares of the first few services. Those with equal shares are named together."""
     names = list(services)
     by_shares: dict[str, list[str]] = {}
@@ -75,7 +75,7 @@ def describe_traffic_split(split: "FleetTrafficSplits", services: Iterable[str])
     return f"Traffic {splits}." + (f" `gtm services` shows the other {rest}." if rest > 0 else "")
 
 
-def describe_failover(split: "FleetTrafficSplits", services: Sequence[str], cluster: str) -> str:
+def describe_failover(split: FleetTrafficSplits, services: Sequence[str], cluster: str) -> str:
     """Say where a cluster's own clients go. An average over all localities would mix in everyone else's."""
     by_destinations: dict[str, list[str]] = {}
     averaged = []

@@ -3,20 +3,17 @@
 
 import json
 from collections.abc import Awaitable, Callable, Collection, Sequence
-from typing import TypeVar
 
 from gtm.installer.cluster import ClusterClient, CommandFailed, InstallError, in_parallel
 from gtm.model.errors import ConfigError
 
-_Result = TypeVar("_Result")
 
-
-async def check_each(
-    clusters: Sequence[ClusterClient], check: Callable[[ClusterClient], Awaitable[_Result]]
-) -> dict[str, _Result]:
+async def check_each[Result](
+    clusters: Sequence[ClusterClient], check: Callable[[ClusterClient], Awaitable[Result]]
+) -> dict[str, Result]:
     """Return a read-only check's results by cluster name. Raises one error with all failures."""
     failures: list[ConfigError | InstallError] = []
-    results: dict[str, _Result] = {}
+    results: dict[str, Result] = {}
 
     async def run(cluster: ClusterClient) -> None:
         try:
@@ -49,7 +46,7 @@ async def server_version(cluster: ClusterClient) -> str:
         ) from None
     try:
         return str(json.loads(output)["gitVersion"])
-    except (ValueError, KeyError, TypeError):
+    except ValueError, KeyError, TypeError:
         raise ConfigError(
             [f"cluster {cluster.name}: its context points to no Kubernetes API server"]
         ) from None

@@ -6,15 +6,12 @@ the bootstrap Job through the Helm values.
 """
 
 from collections.abc import Iterable, Mapping
-from typing import TypeVar
 
 from gtm.installer.fleet_file import ChartValues, FleetCluster, FleetFile, HelmValues, TieBreaker
 from gtm.installer.releases import AGENT, merge_values
 from gtm.installer.state import FleetRecord
 from gtm.installer.values import agent_values, manager_values
 from gtm.model.agent_user import AgentUser
-
-_Site = TypeVar("_Site", FleetFile, FleetCluster, TieBreaker)
 
 
 def recorded_generations(records: Iterable[FleetRecord | None]) -> dict[str, int]:
@@ -49,7 +46,9 @@ def with_generations(fleet: FleetFile, generation_by_cluster: Mapping[str, int])
     return fleet.model_copy(update={"clusters": tuple(clusters)})
 
 
-def _with_values(site: _Site, manager: HelmValues, agent: HelmValues) -> _Site:
+def _with_values[Site: (FleetFile, FleetCluster, TieBreaker)](
+    site: Site, manager: HelmValues, agent: HelmValues
+) -> Site:
     values = ChartValues(
         manager=merge_values(site.values.manager, manager), agent=merge_values(site.values.agent, agent)
     )

@@ -9,7 +9,7 @@ import threading
 from collections.abc import Awaitable, Callable, Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from gtm.installer.fleet_file import FleetCluster, FleetFile
 from gtm.model.errors import ConfigError, GtmError
@@ -17,7 +17,6 @@ from gtm.model.errors import ConfigError, GtmError
 Manifest = dict[str, Any]
 Progress = Callable[[str], object]
 """Receives one line of text for the operator."""
-_Result = TypeVar("_Result")
 
 MANAGED_BY_LABEL = {"app.kubernetes.io/managed-by": "gtm-fleet"}
 """Marks the objects that the installer creates without Helm."""
@@ -98,13 +97,13 @@ def cluster_clients(fleet: FleetFile, *, without: Collection[str] = ()) -> list[
     ]
 
 
-async def in_parallel(
-    clusters: Iterable[ClusterClient], action: Callable[[ClusterClient], Awaitable[_Result]]
-) -> dict[str, _Result]:
+async def in_parallel[Result](
+    clusters: Iterable[ClusterClient], action: Callable[[ClusterClient], Awaitable[Result]]
+) -> dict[str, Result]:
     """Return the action's results by cluster name. All actions end before the first error is raised."""
     slots = asyncio.Semaphore(_MAX_PARALLEL_CLUSTERS)
 
-    async def run(cluster: ClusterClient) -> _Result:
+    async def run(cluster: ClusterClient) -> Result:
         async with slots:
             return await action(cluster)
 

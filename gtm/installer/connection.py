@@ -13,7 +13,7 @@ from contextlib import AsyncExitStack
 from dataclasses import dataclass
 from pathlib import Path
 from tempfile import TemporaryDirectory
-from typing import Self, TypeVar
+from typing import Self
 
 import aiohttp
 
@@ -33,7 +33,6 @@ from gtm.installer.tunnel import port_forward
 from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.runtime.files.atomic import write_file
 
-_Result = TypeVar("_Result")
 _OPERATOR_IDENTITY = "gtm-operator-identity"
 _API_PORT = 8080
 _HEAD_START_S = 3.0
@@ -131,9 +130,9 @@ class FleetClient(ApiClient):
         is_dry_run = isinstance(body, dict) and body.get("dry_run") is True
         return await self._with_failover(send, is_read=method == "GET" or is_dry_run)
 
-    async def _with_failover(
-        self, send: Callable[[ApiClient], Awaitable[_Result]], *, is_read: bool
-    ) -> _Result:
+    async def _with_failover[Result](
+        self, send: Callable[[ApiClient], Awaitable[Result]], *, is_read: bool
+    ) -> Result:
         failures: dict[str, str] = {}
         unavailable: StoreUnavailable | None = None
         reused = self._connection

@@ -7,7 +7,7 @@ from collections.abc import Awaitable, Callable, Collection, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 import msgspec
 import yaml
@@ -40,7 +40,6 @@ from gtm.policy.analysis.two_sites import needs_quorum_to_fail_over
 from gtm.policy.load import load_documents
 from gtm.runtime.retry import Backoff
 
-_Result = TypeVar("_Result")
 _REASON = "gtm fleet apply"
 _TRANSIENT_ERRORS = (ApiUnreachable, ApiThrottled, StoreUnavailable, StaleWrite, CommandFailed)
 _MAX_INCIDENT_WAIT_S = 300.0
@@ -252,8 +251,8 @@ class FleetApi:
 
         await self._call(delete)
 
-    async def _call(self, operation: Callable[[ApiClient], Awaitable[_Result]]) -> _Result:
-        async def attempt() -> _Result:
+    async def _call[Result](self, operation: Callable[[ApiClient], Awaitable[Result]]) -> Result:
+        async def attempt() -> Result:
             try:
                 async with self.connect() as client:
                     return await operation(client)

@@ -42,7 +42,7 @@ def load_saved_fleet() -> FleetFile | None:
     try:
         path = saved_fleet_path()
         return load_fleet_file(path.resolve()) if path.exists() else None
-    except (PermissionError, RuntimeError):  # A service's user may have no home directory.
+    except PermissionError, RuntimeError:  # A service's user may have no home directory.
         return None
     except ConfigError as error:
         raise ConfigError(
@@ -100,7 +100,7 @@ def _files_of_context(context_name: str | None, kubeconfigs: list[Path]) -> set[
             config = yaml.safe_load(read_text(path)) or {}
         except FileNotFoundError:
             continue
-        except (OSError, UnicodeDecodeError, yaml.YAMLError):
+        except OSError, UnicodeDecodeError, yaml.YAMLError:
             return set()
         for kind in ("context", "cluster", "user"):
             for entry in config.get(f"{kind}s") or ():

@@ -77,7 +77,7 @@ async def _fit_to_platform(cluster: ClusterClient, warn: Progress) -> FleetClust
     try:
         version = await server_version(cluster)
         platform = await detect_platform(cluster, version, (await cluster.kubectl("api-versions")).split())
-    except (ConfigError, InstallError):
+    except ConfigError, InstallError:
         warn(f"warning: cluster {cluster.name}: cannot read its platform, so it gets the default Helm values")
         return cluster.spec
     if platform is None:

@@ -15,7 +15,7 @@ import socket
 from collections.abc import AsyncIterable, AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING, Self, TypeVar
+from typing import TYPE_CHECKING, Self
 from urllib.parse import quote
 
 import aiohttp
@@ -37,8 +37,6 @@ PAGE_SIZE = 500
 _THROTTLED = (429, 503)
 _TIMEOUT_S = 30.0
 _MAX_REASON = 300
-
-Decoded = TypeVar("Decoded")
 
 
 class KubernetesApiError(GtmError):
@@ -70,7 +68,7 @@ class KubernetesApi:
         self._borrowed: ApiClient | None = None
 
     @classmethod
-    def from_client(cls, client: "ApiClient") -> Self:
+    def from_client(cls, client: ApiClient) -> Self:
         """Use a client of the `kubernetes` package. The caller renews its credentials and closes it."""
         api = cls(None)
         api._borrowed = client
@@ -90,10 +88,10 @@ class KubernetesApi:
     async def close(self) -> None:
         await self._connections.close()
 
-    async def get(self, path: str, response_type: type[Decoded]) -> Decoded:
+    async def get[Decoded](self, path: str, response_type: type[Decoded]) -> Decoded:
         return await self.send("GET", path, response_type)
 
-    async def list(
+    async def list[Decoded](
         self, collection_path: str, item_type: type[Decoded], *, label_selector: str = ""
     ) -> tuple[builtins.list[Decoded], str]:
         """Return all objects that match a label selector, and the list's resourceVersion."""
@@ -103,15 +101,17 @@ class KubernetesApi:
             revision = page.metadata.resource_version
         return items, revision
 
-    async def create(self, collection_path: str, response_type: type[Decoded], body: object) -> Decoded:
+    async def create[Decoded](
+        self, collection_path: str, response_type: type[Decoded], body: object
+    ) -> Decoded:
         """Create an object. The code is CONFLICT if the name is taken."""
         return await self.send("POST", collection_path, response_type, body)
 
-    async def update(self, path: str, response_type: type[Decoded], body: object) -> Decoded:
+    async def update[Decoded](self, path: str, response_type: type[Decoded], body: object) -> Decoded:
         """Replace an object. The code is CONFLICT if the body's resourceVersion is stale."""
         return await self.send("PUT", path, response_type, body)
 
-    async def patch(self, path: str, response_type: type[Decoded], body: object) -> Decoded:
+    async def patch[Decoded](self, path: str, response_type: type[Decoded], body: object) -> Decoded:
         """Apply a JSON merge patch (RFC 7386)."""
         return await self.send("PATCH", path, response_type, body, content_type=MERGE)
 
@@ -126,7 +126,7 @@ class KubernetesApi:
             return False
         return True
 
-    async def send(
+    async def send[Decoded](
         self,
         method: str,
         path: str,
@@ -219,7 +219,7 @@ def watch_path(collection_path: str, label_selector: str, resource_version: str,
 
 
 async def _call(
-    kubernetes_client: "ApiClient",
+    kubernetes_client: ApiClient,
     method: str,
     path: str,
     headers: dict[str, str],
@@ -243,7 +243,7 @@ async def _raise_for_status(response: aiohttp.ClientResponse) -> None:
         )
 
 
-def _decode(
+def _decode[Decoded](
     response_body: bytes | msgspec.Raw, response_type: type[Decoded], status_code: int, path: str
 ) -> Decoded:
     try:

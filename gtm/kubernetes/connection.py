@@ -110,7 +110,7 @@ class Connections:
             self._plugin.record_accepted()
 
     @asynccontextmanager
-    async def pool(self, access: KubernetesApiAccess) -> AsyncIterator["ApiClient"]:
+    async def pool(self, access: KubernetesApiAccess) -> AsyncIterator[ApiClient]:
         """Lend the pool for `access`. The last user of a replaced pool closes it."""
         server, credential = access
         key = (server, credential.certificate_and_key)
@@ -139,13 +139,13 @@ class Connections:
             await pool.close()
             await self._close_if_unused(pool)
 
-    async def _close_if_unused(self, pool: "ApiClient | None") -> None:
+    async def _close_if_unused(self, pool: ApiClient | None) -> None:
         if pool is not None and pool is not self._pool and not self._user_count_by_pool[pool]:
             del self._user_count_by_pool[pool]
             await pool.close()
 
 
-def _open_pool(server: KubernetesApiServer, certificate_and_key: bytes) -> "ApiClient":
+def _open_pool(server: KubernetesApiServer, certificate_and_key: bytes) -> ApiClient:
     from kubernetes.aio.client import ApiClient, Configuration
 
     configuration = Configuration(
@@ -155,7 +155,7 @@ def _open_pool(server: KubernetesApiServer, certificate_and_key: bytes) -> "ApiC
     configuration.tls_server_name = server.tls_server_name
     configuration.proxy = server.proxy_url
     pool = ApiClient(configuration)
-    # Accept the CAs of older clusters, which lack the key identifiers that Python 3.13 requires.
+    # Accept the CAs of older clusters, which lack the key identifiers that Python requires.
     pool.rest_client.ssl_context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     _load_certificate(pool.rest_client.ssl_context, certificate_and_key)
     return pool

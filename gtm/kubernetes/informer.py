@@ -12,7 +12,6 @@ from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from enum import StrEnum
 from http import HTTPStatus
-from typing import Generic
 
 import msgspec
 import structlog
@@ -29,7 +28,7 @@ from gtm.kubernetes.client import (
     list_pages,
     watch_path,
 )
-from gtm.kubernetes.objects import DecodedObjectT, ErrorStatus, KubernetesObject, Meta, ObjectChange, RawEvent
+from gtm.kubernetes.objects import ErrorStatus, KubernetesObject, Meta, ObjectChange, RawEvent
 from gtm.model.ids import ServiceKey
 from gtm.runtime.retry import MAX_RETRY_AFTER_S, Backoff
 
@@ -77,7 +76,7 @@ class InformerMetrics:
 
 
 @dataclass(frozen=True, slots=True)
-class WatchedResource(Generic[DecodedObjectT]):
+class WatchedResource[DecodedObjectT]:
     """A kind to follow. `paths_per_api_version` lists its collection paths, the preferred one first.
 
     `keep_on_mass_deletion` keeps objects that a suspect list lacks. `never_empty` marks a kind that every
@@ -98,7 +97,7 @@ class WatchedResource(Generic[DecodedObjectT]):
     may_be_forbidden: bool = False
 
 
-class Informer(Generic[DecodedObjectT]):
+class Informer[DecodedObjectT]:
     """Calls `on_changes` with the whole list first, and then with each object that changes.
 
     `on_delete_event` is called for a deletion in a watch, but not for an object that a new list lacks.

@@ -145,7 +145,7 @@ def _read_service_account() -> ClientConfig:
     )
 
 
-def _merge_files(path_list: Path) -> "ConfigNode":
+def _merge_files(path_list: Path) -> ConfigNode:
     """Merge the files of a list such as `a:b`. The library's own merger would decode them itself."""
     from kubernetes.aio.config.kube_config import ConfigNode
 

@@ -2,14 +2,10 @@
 """The types that all Kubernetes kinds share: metadata, lists, watch events and errors. Pure."""
 
 from collections.abc import Mapping
-from typing import Generic, TypeVar
 
 import msgspec
 
 from gtm.model.ids import ServiceKey
-
-DecodedObjectT = TypeVar("DecodedObjectT")
-"""The type that an object is decoded into: a subclass of `KubernetesObject`, or `dict`."""
 
 
 class OwnerReference(msgspec.Struct, frozen=True, rename="camel", gc=False):
@@ -77,7 +73,7 @@ class ErrorStatus(msgspec.Struct, frozen=True):
     details: StatusDetails | None = None
 
 
-class ObjectChange(msgspec.Struct, Generic[DecodedObjectT], frozen=True):
+class ObjectChange[DecodedObjectT](msgspec.Struct, frozen=True):
     """The current state of an object, or None if it was deleted."""
 
     key: ServiceKey

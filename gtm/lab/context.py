@@ -97,6 +97,6 @@ def read_context(lab_dir: Path) -> LabContext | None:
     """Return the context of the lab in `lab_dir`, or None if no lab is running there."""
     try:
         context = msgspec.json.decode((lab_dir / "context.json").read_bytes(), type=LabContext)
-    except (FileNotFoundError, NotADirectoryError, msgspec.DecodeError):
+    except FileNotFoundError, NotADirectoryError, msgspec.DecodeError:
         return None
     return context if context.owner_started == process_start_time(context.owner_pid) else None

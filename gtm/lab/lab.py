@@ -398,7 +398,7 @@ class Lab:
                     async with session.get(url, timeout=aiohttp.ClientTimeout(total=2)) as response:
                         if "\netcd_server_is_leader 1" in await response.text():
                             return member.name
-                except (aiohttp.ClientError, TimeoutError):
+                except aiohttp.ClientError, TimeoutError:
                     continue
         raise LabError("etcd has no leader")
 

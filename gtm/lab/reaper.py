@@ -63,7 +63,7 @@ def clean_up_leftovers(lab_dir: Path) -> bool:
     """Clean up a lab that is still starting or has lost its owner and reaper. Return False if none exists."""
     try:
         lab_id = (lab_dir / _MARKER_FILE).read_text()
-    except (OSError, UnicodeDecodeError):
+    except OSError, UnicodeDecodeError:
         return False
     if not re.fullmatch("[0-9a-f]{16}", lab_id):
         return False

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AsyncExitStack
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from typing import TYPE_CHECKING, Any
 
 import structlog
 from aiohttp import web
@@ -73,12 +73,11 @@ if TYPE_CHECKING:
 
 _log = structlog.get_logger()
 
-NodeSettings = TypeVar("NodeSettings", bound=ManagerSettings | StandaloneSettings)
 
 _MAX_FAILED_PLANS = 20
 
 
-class PlanningNode(ABC, Generic[NodeSettings]):
+class PlanningNode[NodeSettings: ManagerSettings | StandaloneSettings](ABC):
     """A process that plans from `store`. Implements gtm.control.manager_protocol.Manager for the API.
 
     With `is_manager` it also runs publications, audit retention and drills. `saved_world` is served until the
@@ -92,9 +91,9 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         registry: CollectorRegistry,
         *,
         is_manager: bool,
-        identity: "IdentityFiles | None" = None,
+        identity: IdentityFiles | None = None,
         saved_world: SavedWorld | None = None,
-        assignment_output: "AssignmentOutput | None" = None,
+        assignment_output: AssignmentOutput | None = None,
         geography_cache: GeographyCache | None = None,
     ) -> None:
         self.name = settings.name
@@ -271,7 +270,7 @@ class PlanningNode(ABC, Generic[NodeSettings]):
         """Return `checks.secrets_dir`."""
         return self._settings.checks.secrets_dir
 
-    def signer(self) -> "Identity | None":
+    def signer(self) -> Identity | None:
         """Return the identity that signs messages for agents, or None if this process serves no agents."""
         return None
 

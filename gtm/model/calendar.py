@@ -44,7 +44,7 @@ class Calendar(msgspec.Struct, frozen=True):
     def is_accurate(self, now: PlanTime, unix_now: UnixTime) -> bool:
         return abs(self.unix_time(now) - unix_now) <= _TOLERANCE_S
 
-    def with_offset(self, after: PlanTime, offset_s: float) -> "Calendar":
+    def with_offset(self, after: PlanTime, offset_s: float) -> Calendar:
         """Add an offset. A full calendar drops its shortest period, which dates the fewest events."""
         offsets = [*(entry for entry in self.offsets if entry[0] < after), (after, round(offset_s, 3))]
         if len(offsets) > _MAX_OFFSETS:

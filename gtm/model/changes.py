@@ -5,18 +5,17 @@ from collections import deque
 from collections.abc import Mapping
 from itertools import compress
 from operator import is_not
-from typing import TypeVar, cast
+from typing import cast
 from weakref import ref
 
 from gtm.model.persistent_map import Map
 
-_Key = TypeVar("_Key")
 _MIN_CACHED_ENTRIES = 64
 _recent_results: deque[tuple[ref[object], ref[object], frozenset[object]]] = deque(maxlen=8)
 """The planner and each output compare the same two maps. Weak references keep no old state alive."""
 
 
-def changed_keys(after: Mapping[_Key, object], before: Mapping[_Key, object]) -> set[_Key]:
+def changed_keys[Key](after: Mapping[Key, object], before: Mapping[Key, object]) -> set[Key]:
     """Return the keys that were added, removed or bound to another object, even an equal one.
 
     It runs no Python code per entry. If both have the same keys in the same order, it hashes none.
@@ -27,15 +26,15 @@ def changed_keys(after: Mapping[_Key, object], before: Mapping[_Key, object]) ->
         return _scan(after, before)
     for cached_after, cached_before, keys in _recent_results.copy():  # another thread may append
         if cached_after() is after and cached_before() is before:
-            return cast("set[_Key]", set(keys))
+            return cast("set[Key]", set(keys))
     changed = _scan(after, before)
     _recent_results.append((ref(after), ref(before), frozenset(changed)))
     return changed
 
 
-def _scan(after: Mapping[_Key, object], before: Mapping[_Key, object]) -> set[_Key]:
+def _scan[Key](after: Mapping[Key, object], before: Mapping[Key, object]) -> set[Key]:
     keys = list(after)
     if keys == list(before):
-        return set(compress(keys, map(is_not, after.values(), before.values())))
-    rebound = compress(after, map(is_not, after.values(), map(before.get, after)))
+        return set(compress(keys, map(is_not, after.values(), before.values(), strict=False)))
+    rebound = compress(after, map(is_not, after.values(), map(before.get, after), strict=False))
     return set(after).symmetric_difference(before).union(rebound)

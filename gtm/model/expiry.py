@@ -101,7 +101,7 @@ class CertificateDates(msgspec.Struct, frozen=True, kw_only=True):
 def format_date(unix_s: float) -> str:
     try:
         return f"{datetime.fromtimestamp(unix_s, UTC):%Y-%m-%d %H:%M} UTC"
-    except (OverflowError, OSError, ValueError):
+    except OverflowError, OSError, ValueError:
         return "an invalid date"
 
 

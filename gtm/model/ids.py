@@ -130,7 +130,7 @@ class ServiceKey(NamedTuple):
         return f"{self.namespace}/{self.name}"
 
     @classmethod
-    def parse(cls, text: str) -> "ServiceKey":
+    def parse(cls, text: str) -> ServiceKey:
         """Parse `namespace/name`. Raises ValueError for any other form."""
         namespace, slash, name = text.partition("/")
         if not (namespace and slash and name) or "/" in name:
@@ -173,7 +173,7 @@ class Position(NamedTuple):
         return f"{self.epoch}.{self.revision}"
 
     @classmethod
-    def parse(cls, text: str) -> "Position":
+    def parse(cls, text: str) -> Position:
         """Parse `epoch.revision`. Raises ValueError for any other form."""
         epoch, _, revision = text.partition(".")
         return cls(int(epoch), int(revision))

@@ -3,13 +3,10 @@
 
 from collections.abc import Iterable, Sequence
 from itertools import chain, zip_longest
-from typing import TypeVar
 
 import msgspec
 
 _MAX_ANCESTORS = 32
-
-_T = TypeVar("_T")
 
 
 class Takeover(msgspec.Struct, frozen=True, kw_only=True):
@@ -55,7 +52,7 @@ class Lineage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         """The ID to record for `has_all_writes_of`. It stays the same when only the epoch is raised."""
         return self.continues or self.id
 
-    def supersedes(self, other: "Lineage") -> bool:
+    def supersedes(self, other: Lineage) -> bool:
         """Return whether this history replaces `other`.
 
         A takeover also replaces later restores of its ancestors, which the lost sites record on their own.
@@ -64,7 +61,7 @@ class Lineage(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
             return other.takeover is None or other.takeover_id in self.earlier_takeovers
         return self.id != other.id and (not other.id or other.id in self.ancestors)
 
-    def conflicts_with(self, other: "Lineage") -> bool:
+    def conflicts_with(self, other: Lineage) -> bool:
         """Return whether each history has a takeover that the other lacks."""
         return self.takeover_id != other.takeover_id and not (
             self.supersedes(other) or other.supersedes(self)
@@ -101,7 +98,7 @@ def descend_from(
     )
 
 
-def _most_recent(histories: Iterable[Sequence[_T]]) -> tuple[_T, ...]:
+def _most_recent[T](histories: Iterable[Sequence[T]]) -> tuple[T, ...]:
     """Interleave lists that begin with their latest item, so that the limit drops the oldest of each."""
     items = chain.from_iterable(zip_longest(*histories))
     return tuple(dict.fromkeys(item for item in items if item is not None))[:_MAX_ANCESTORS]

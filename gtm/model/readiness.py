@@ -40,7 +40,7 @@ class CheckEvidence(msgspec.Struct, frozen=True, kw_only=True):
     def shows_standby(self) -> bool:
         return bool(self.passed) and self.role is not DatabaseRole.PRIMARY
 
-    def follows_role_of(self, other: "CheckEvidence") -> bool:
+    def follows_role_of(self, other: CheckEvidence) -> bool:
         """Return whether this check was ordered while the other database already had its present role."""
         return isinstance(other.role_since, UnsetType) or self.order.ordered_at >= other.role_since
 

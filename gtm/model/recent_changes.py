@@ -111,7 +111,7 @@ def decode_change_record(stored_record: bytes) -> ChangeRecord | None:
     """Return None for the head of the log and for an unreadable record."""
     try:
         return msgspec.json.decode(stored_record, type=ChangeRecord)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 

@@ -54,21 +54,21 @@ class AttributeMatch:
 class All:
     """Matches if every part matches. Without parts, it always matches."""
 
-    conditions: tuple["AccessCondition", ...] = ()
+    conditions: tuple[AccessCondition, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class AnyOf:
     """Matches if any part matches. Without parts, it never matches."""
 
-    conditions: tuple["AccessCondition", ...] = ()
+    conditions: tuple[AccessCondition, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class Not:
     """Matches if the part does not."""
 
-    condition: "AccessCondition"
+    condition: AccessCondition
 
 
 AccessCondition = AttributeMatch | All | AnyOf | Not
@@ -224,10 +224,10 @@ class ServiceSecurity:
         allowed = any_of_conditions(policy.condition for policy in self.allow or ())
         return all_of_conditions([negate_condition(denied), ALWAYS if self.allow is None else allowed])
 
-    def admits_all_of(self, already_passed_policies: "ServiceSecurity") -> bool:
+    def admits_all_of(self, already_passed_policies: ServiceSecurity) -> bool:
         """Return whether the policies already passed clearly imply these: they are empty or the same."""
 
-        def requirements(security: "ServiceSecurity") -> object:
+        def requirements(security: ServiceSecurity) -> object:
             allow = (
                 [policy.condition for policy in security.allow] if security.allow is not None else [ALWAYS]
             )
@@ -237,7 +237,7 @@ class ServiceSecurity:
 
         return requirements(self) in (requirements(ServiceSecurity()), requirements(already_passed_policies))
 
-    def combined_with(self, other: "ServiceSecurity") -> "ServiceSecurity":
+    def combined_with(self, other: ServiceSecurity) -> ServiceSecurity:
         """Combine two sets of policies: either can deny, and both must allow."""
         deny = (*self.deny, *other.deny)
         allow = self.allow if self.allow is not None else other.allow
@@ -257,7 +257,7 @@ class ServiceSecurity:
             jwt_issuers=tuple(dict.fromkeys((*self.jwt_issuers, *other.jwt_issuers))),
         )
 
-    def without_token_headers(self, stripped_headers: Collection[str]) -> "ServiceSecurity":
+    def without_token_headers(self, stripped_headers: Collection[str]) -> ServiceSecurity:
         """Return the policies as they act once `stripped_headers` are stripped.
 
         Tokens in those headers are ignored, and all requests are denied if such a token is required.
@@ -282,13 +282,13 @@ class ServiceSecurity:
         )
         return replace(narrowed, allow=()) if required else narrowed
 
-    def for_clients(self) -> "ServiceSecurity":
+    def for_clients(self) -> ServiceSecurity:
         """Return the policies for a listener without client certificates, where Envoy would deny everyone."""
         return self._with_restricted_checks(RequestAttribute.IDENTITY)
 
     def _with_restricted_checks(
         self, attribute: RequestAttribute, precondition: AccessCondition = NEVER
-    ) -> "ServiceSecurity":
+    ) -> ServiceSecurity:
         if not any(
             _tests_attribute(policy.condition, attribute)
             for policy in (*self.deny, *(self.allow or ()), *self.audit)

@@ -3,7 +3,7 @@
 
 from collections.abc import Collection
 from dataclasses import dataclass
-from typing import Generic, Literal, TypeVar
+from typing import Literal
 
 from msgspec import Struct
 
@@ -11,7 +11,6 @@ from gtm.model.ids import HostOrIp, PortNumber, ServiceKey
 from gtm.model.security import ServiceSecurity
 
 InboundProtocol = Literal["http1", "http2", "tcp", "tls"]
-CallersT = TypeVar("CallersT")
 OTHER_PORTS = 0
 """The port number that represents all ports that neither the GlobalService nor its policies name."""
 
@@ -41,7 +40,7 @@ class InjectedPort:
     as_tcp: InboundPort
 
 
-class PodPolicy(Struct, Generic[CallersT], frozen=True, kw_only=True):
+class PodPolicy[CallersT](Struct, frozen=True, kw_only=True):
     """An ALLOW or DENY policy, as it applies to the ports of a pod that no service lists."""
 
     namespace: str | None

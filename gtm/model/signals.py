@@ -121,7 +121,7 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
     errors: int = 0
     latency: tuple[CountPerLatencyBucket, ...] = ()
     callers: dict[CallerClassName, AttemptsAndErrors] = {}
-    subsets: dict[SubsetName, "Signal"] = {}
+    subsets: dict[SubsetName, Signal] = {}
     errors_subsided: bool = False
     after_recovery: bool = False
     by_outcome: bool = False
@@ -167,13 +167,13 @@ class Signal(msgspec.Struct, frozen=True, gc=False, kw_only=True, omit_defaults=
         """Whether attempts wait, but no response is known to be missing."""
         return self.wait_cause in {WaitCause.LONG_POLLS, WaitCause.UNKNOWN}
 
-    def without_failed_latency(self) -> "Signal":
+    def without_failed_latency(self) -> Signal:
         """Remove the errors from a histogram that may include them. They are assumed to be the fastest."""
         if self.by_outcome or not self.errors:
             return self
         return replace(self, latency=drop_fastest(self.latency, round(self.error_ratio * sum(self.latency))))
 
-    def with_failure_statuses(self, failing_4xx: Collection[int]) -> "Signal":
+    def with_failure_statuses(self, failing_4xx: Collection[int]) -> Signal:
         """Move the responses with these statuses from `statuses` to `errors`."""
         failures = sum(count for status, count in self.statuses.items() if status in failing_4xx)
         if not failures:

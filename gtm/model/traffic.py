@@ -86,7 +86,7 @@ class DestinationPort(NamedTuple):
     preserved_ports: tuple[int, ...] = ()
     """If the rule names no port, the caller ports that are kept as the destination port."""
 
-    def for_caller_port(self, called_service_port: int) -> "DestinationPort":
+    def for_caller_port(self, called_service_port: int) -> DestinationPort:
         """Return the destination port for callers of `called_service_port`."""
         return DestinationPort(called_service_port) if called_service_port in self.preserved_ports else self
 
@@ -245,7 +245,7 @@ class HttpRoutingRule:
     session: Session | None = None
     mesh_route: MeshRoute | None = None
 
-    def for_caller_port(self, called_service_port: int) -> "HttpRoutingRule":
+    def for_caller_port(self, called_service_port: int) -> HttpRoutingRule:
         """Return the rule as it applies to callers of an additional port."""
         return replace(
             self,

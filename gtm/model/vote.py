@@ -279,7 +279,7 @@ class TargetVotes(msgspec.Struct, frozen=True, kw_only=True):
 
     def with_results(
         self, change: Callable[[TargetKey, str, IpAddressOrUnresolved, AddressVote], AddressVote]
-    ) -> "TargetVotes":
+    ) -> TargetVotes:
         """Replace each result of `targets` and `checks`. `change` gets its target, check name and address."""
 
         def changed(target: TargetKey, name: str) -> dict[IpAddressOrUnresolved, AddressVote]:

@@ -7,7 +7,7 @@ The state is immutable. gtm.store.fold derives a new one from the previous one a
 from collections import defaultdict
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from gtm.model.calendar import Calendar
 from gtm.model.document import (
@@ -59,23 +59,6 @@ from gtm.model.rollout import RolloutRecord
 from gtm.model.signals import CALLS_SHARD, CallSample, Signal, SignalReport
 from gtm.model.single_active import ActiveRecord
 from gtm.model.vote import TargetVotes, Vantage, WitnessHeartbeat
-
-DocumentType = TypeVar(
-    "DocumentType",
-    Cluster,
-    Witness,
-    GlobalService,
-    DnsZone,
-    ClientMap,
-    DnsPublication,
-    RecoveryPlan,
-    RegionTable,
-    DestinationRule,
-    Telemetry,
-    TelemetryProviders,
-    Federation,
-    WorkloadIdentity,
-)
 
 _UNSTORED_REVISION = 1 << 62
 """Later than any revision."""
@@ -174,13 +157,13 @@ class World:
     )
     """Cache of unsorted resources for all kinds, filled in one pass."""
 
-    def evolve(self, **changes: Any) -> "World":
+    def evolve(self, **changes: Any) -> World:
         """Return a copy with some fields replaced."""
         evolved = replace(self, **changes)
         self.share_caches(evolved)
         return evolved
 
-    def share_caches(self, receiving_world: "World") -> None:
+    def share_caches(self, receiving_world: World) -> None:
         """Let `receiving_world` use this state's resource caches, if it has the same resources."""
         if receiving_world.documents is self.documents:
             object.__setattr__(receiving_world, "_by_kind", self._by_kind)
@@ -369,7 +352,23 @@ class World:
             )
         return [witnesses[name] for name in sorted(witnesses)]
 
-    def _sorted_documents(self, kind: type[DocumentType]) -> list[DocumentType]:
+    def _sorted_documents[
+        DocumentType: (
+            Cluster,
+            Witness,
+            GlobalService,
+            DnsZone,
+            ClientMap,
+            DnsPublication,
+            RecoveryPlan,
+            RegionTable,
+            DestinationRule,
+            Telemetry,
+            TelemetryProviders,
+            Federation,
+            WorkloadIdentity,
+        )
+    ](self, kind: type[DocumentType]) -> list[DocumentType]:
         documents = self._by_kind.get(kind)
         if documents is None:
             by_key = self.documents_of(kind)

@@ -47,7 +47,7 @@ class Finding:
 
 
 def finding_on(
-    severity: Severity, document: "Document | None", field_path: str, message: str, hint: str = ""
+    severity: Severity, document: Document | None, field_path: str, message: str, hint: str = ""
 ) -> Finding:
     """Return a finding about a resource, or about the fleet if `document` is None."""
     name = str(document.key) if document is not None else ""
@@ -90,7 +90,7 @@ def rule_of(finding: Finding) -> str:
 
 
 def undefined_destination(
-    document: "Document", field_path: str, message: str, hint: str = "", *, is_mirror: bool = False
+    document: Document, field_path: str, message: str, hint: str = "", *, is_mirror: bool = False
 ) -> Finding:
     """Return a warning about an undefined destination. It is a dead end unless it is a mirror.
 

@@ -144,7 +144,7 @@ def load_key(secret_data: Mapping[str, bytes], entry_name: str) -> ec.EllipticCu
         return None
     try:
         key = load_pem_private_key(secret_data[entry_name], password=None)
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise WireError(f"{entry_name} is not an unencrypted PEM private key") from None
     if not isinstance(key, ec.EllipticCurvePrivateKey):
         raise WireError(f"{entry_name} is not an ECDSA key")

@@ -45,7 +45,7 @@ class HostClaimIndex:
         foreign = self.foreign_hosts[str(service)]
         return msgspec.structs.replace(plan, hosts=tuple(host for host in plan.hosts if host not in foreign))
 
-    def services_changed_since(self, previous: "HostClaimIndex | None") -> list[ServiceKey]:
+    def services_changed_since(self, previous: HostClaimIndex | None) -> list[ServiceKey]:
         """Return the services that have lost or gained a contested host."""
         before, after = previous.foreign_hosts if previous else {}, self.foreign_hosts
         names = () if before is after else {*before, *after}

@@ -287,7 +287,7 @@ def _known_demand(service: ServiceInputs, fleet: FleetInputs) -> Mapping[int, fl
 class _PartitionedSources:
     """One problem for all sources with known demand, and the routes of the other sources by row."""
 
-    context: "_ServicePlanningContext"
+    context: _ServicePlanningContext
     waterfall_routes_by_row: dict[int, Route]
     problem: FlowProblem | None
 
@@ -362,7 +362,7 @@ def _route_each_source(
     service: ServiceInputs,
     candidates: CandidateClusters,
     fleet: FleetInputs,
-    context: "_ServicePlanningContext",
+    context: _ServicePlanningContext,
     ranked: CandidateRankingBySource,
 ) -> tuple[list[OptimizerSource], dict[int, Route]]:
     """Return the demand of the sources in `ranked` that have known demand, and the others' routes by row."""

@@ -27,12 +27,9 @@ import random
 import time
 from collections.abc import Awaitable, Callable
 from datetime import UTC
-from typing import TypeVar
 
 # Not imported on first use: a process that retries because it has no file descriptors cannot import.
 import tenacity
-
-_T = TypeVar("_T")
 
 MAX_RETRY_AFTER_S = 60.0
 """The default limit on `Retry-After`, so that one wrong header cannot stop a client for long."""
@@ -87,14 +84,14 @@ class Backoff:
         """Return to the first step. Call this after a success."""
         self.failures = 0
 
-    async def call(
+    async def call[T](
         self,
-        operation: Callable[[], Awaitable[_T]],
+        operation: Callable[[], Awaitable[T]],
         *,
         retry_on: type[Exception] | tuple[type[Exception], ...],
         max_attempts: int | None = None,
         timeout_s: float | None = None,
-    ) -> _T:
+    ) -> T:
         """Await `operation()` until it succeeds or raises an error that is not in `retry_on`.
 
         Raise the last error after `max_attempts` calls, or if the next call would start after `timeout_s`.
@@ -111,7 +108,7 @@ class Backoff:
                 return True
             return deadline is not None and self._clock() + state.upcoming_sleep > deadline
 
-        async def attempt() -> _T:  # tenacity does not await the result of a lambda
+        async def attempt() -> T:  # tenacity does not await the result of a lambda
             return await operation()
 
         retrying = tenacity.AsyncRetrying(
@@ -121,7 +118,7 @@ class Backoff:
             stop=exhausted,
             reraise=True,
         )
-        result: _T = await retrying(attempt)
+        result: T = await retrying(attempt)
         self.reset()
         return result
 
@@ -144,6 +141,6 @@ def parse_retry_after(
     try:
         date = parsedate_to_datetime(text)
         due_s = date.replace(tzinfo=date.tzinfo or UTC).timestamp()
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
     return min(max(0.0, due_s - (time.time() if now_s is None else now_s)), limit_s)

@@ -239,7 +239,7 @@ def _catching(
     """Report any exception, except `reraise` and a `FatalError`, which may be inside a group."""
     try:
         yield
-    except (FatalError, reraise):
+    except FatalError, reraise:
         raise
     except Exception as error:
         if isinstance(error, ExceptionGroup) and (fatal := error.subgroup(FatalError)):

@@ -58,9 +58,7 @@ class _HostPort(str):
             raise ValueError(f"{host!r} is neither an address nor a host name")
 
     @classmethod
-    def __get_pydantic_core_schema__(
-        cls, source: type[object], handler: "GetCoreSchemaHandler"
-    ) -> "CoreSchema":
+    def __get_pydantic_core_schema__(cls, source: type[object], handler: GetCoreSchemaHandler) -> CoreSchema:
         from pydantic_core import core_schema  # lazy: commands check addresses without pydantic
 
         return core_schema.no_info_after_validator_function(cls.check, core_schema.str_schema())

@@ -14,7 +14,6 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from enum import StrEnum
 from pathlib import Path
-from typing import Generic, TypeVar
 
 import structlog
 import yaml
@@ -35,7 +34,6 @@ from gtm.settings.yaml_parser import Raw
 
 _log = structlog.get_logger()
 
-Model = TypeVar("Model", bound=BaseModel)
 
 VARIABLE_PREFIX = "GTM_"
 NOT_SETTINGS = frozenset(
@@ -75,7 +73,7 @@ class ShownSetting:
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
-class LoadedSettings(Generic[Model]):
+class LoadedSettings[Model: BaseModel]:
     """A settings tree and, by path, the origin of every value and section that is not a default."""
 
     settings: Model
@@ -88,7 +86,7 @@ class LoadedSettings(Generic[Model]):
         )
 
 
-def load_settings(
+def load_settings[Model: BaseModel](
     model: type[Model],
     path: Path | None,
     environment_variables: Mapping[str, str],
@@ -101,7 +99,7 @@ def load_settings(
     ).settings
 
 
-def load_with_origins(
+def load_with_origins[Model: BaseModel](
     model: type[Model],
     path: Path | None,
     environment_variables: Mapping[str, str],

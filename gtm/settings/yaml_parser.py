@@ -14,12 +14,11 @@ import re
 import unicodedata
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
-from typing import TypeAlias
 
 import yaml
 
-Raw: TypeAlias = "str | int | float | bool | list[Raw] | dict[str, Raw] | None"
-Path: TypeAlias = tuple[str | int, ...]
+type Raw = str | int | float | bool | list[Raw] | dict[str, Raw] | None
+type Path = tuple[str | int, ...]
 
 MAX_BYTES = 32 * 1024 * 1024
 MAX_DOCUMENTS = 10_000
@@ -102,7 +101,7 @@ def _read_json(text: str) -> tuple[list[TextDocument], list[TextParseError]] | N
         value = json.loads(text, object_pairs_hook=_unique_pairs, parse_constant=_reject_constant)
     except _ParseError as error:
         return [], [error.parse_error]
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     if (limit_error := _check_json_limits(value)) is not None:
         return [], [limit_error.parse_error]

@@ -127,7 +127,7 @@ class Predecessor:
         try:
             with short_socket_path(state_dir / SOCKET_FILE) as name:
                 sock.connect(name)
-        except (FileNotFoundError, ConnectionRefusedError):
+        except FileNotFoundError, ConnectionRefusedError:
             sock.close()
             return None
         return cls(Connection(sock))

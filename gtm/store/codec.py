@@ -11,7 +11,6 @@ import weakref
 from dataclasses import dataclass
 from enum import StrEnum
 from ipaddress import ip_address
-from typing import TypeVar
 
 import msgspec
 import pydantic
@@ -196,7 +195,6 @@ _MAX_HOST_LENGTH = 253
 _MIN_WINDOW_S = 0.001
 _MAX_COUNT = 1 << 53
 
-_T = TypeVar("_T")
 _KIND_BY_SEGMENT = {kind.lower(): kind for kind in KINDS}
 
 
@@ -271,7 +269,7 @@ def decode(key: str, value: bytes) -> StoreRecord:
     return decode_at(parsed_key, key, value)
 
 
-def decode_if_valid(entry: Entry | None, record_type: type[_T]) -> _T | None:
+def decode_if_valid[T](entry: Entry | None, record_type: type[T]) -> T | None:
     try:
         record = decode(entry.key, entry.value) if entry else None
     except RecordError:
@@ -439,9 +437,9 @@ def _validate_endpoints(record: HeadlessEndpointShard) -> str | None:
     return None
 
 
-def decode_or_none(value: bytes | None, record_type: type[_T]) -> _T | None:
+def decode_or_none[T](value: bytes | None, record_type: type[T]) -> T | None:
     """Return None for a deleted or invalid record."""
     try:
         return msgspec.json.decode(value or b"", type=record_type)
-    except (msgspec.MsgspecError, UnicodeDecodeError):
+    except msgspec.MsgspecError, UnicodeDecodeError:
         return None

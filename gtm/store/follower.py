@@ -185,7 +185,7 @@ class Follower:
                 if should_notify:
                     self._notify(on_world, changed)
 
-    async def _enqueue_updates(self, queue: "asyncio.Queue[Listing | RevisionBatch | None]") -> None:
+    async def _enqueue_updates(self, queue: asyncio.Queue[Listing | RevisionBatch | None]) -> None:
         async with aclosing(self._store.follow(skip_prefixes=_SKIPPED_PREFIXES)) as items:
             async for item in items:
                 await queue.put(item)

@@ -68,7 +68,7 @@ class MemoryStore:
 
     async def follow(
         self, prefix: str = "", after_revision: int | None = None, *, skip_prefixes: Sequence[str] = ()
-    ) -> AsyncGenerator[Listing | RevisionBatch, None]:
+    ) -> AsyncGenerator[Listing | RevisionBatch]:
         last_revision = after_revision
         restore_count = self._restore_count
         while not self._closed:

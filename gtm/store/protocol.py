@@ -132,7 +132,7 @@ class Store(Protocol):
 
     def follow(
         self, prefix: str = "", after_revision: int | None = None, *, skip_prefixes: Sequence[str] = ()
-    ) -> AsyncGenerator[Listing | RevisionBatch, None]:
+    ) -> AsyncGenerator[Listing | RevisionBatch]:
         """Yield every change under `prefix` once and in order, as one Batch per revision.
 
         The first item is a Listing. With `after_revision`, the stream starts at the next revision instead, if

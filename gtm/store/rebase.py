@@ -5,7 +5,6 @@ A process that kept its own later plan time would write it to the store, and end
 """
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
@@ -18,8 +17,6 @@ from gtm.model.world import World
 from gtm.store import keys
 
 _ONE_TICK_S = 5.0
-_Key = TypeVar("_Key")
-_Record = TypeVar("_Record", bound=Struct)
 
 
 def rebase(world: World, old_plan_time: float, plan_time: float) -> World:
@@ -28,9 +25,9 @@ def rebase(world: World, old_plan_time: float, plan_time: float) -> World:
     if not (old_plan_time and world.held) or 0 <= by_s <= _ONE_TICK_S:
         return world.evolve(clock=plan_time)
 
-    def shifted(
-        records: Map[_Key, _Record], key_of: Callable[[_Key], str], shift: Callable[[_Record, float], _Record]
-    ) -> Map[_Key, _Record]:
+    def shifted[Key, Record: Struct](
+        records: Map[Key, Record], key_of: Callable[[Key], str], shift: Callable[[Record, float], Record]
+    ) -> Map[Key, Record]:
         pending = {
             name: shift(record, by_s) for name, record in records.items() if key_of(name) in world.held
         }
@@ -46,7 +43,7 @@ def rebase(world: World, old_plan_time: float, plan_time: float) -> World:
     )
 
 
-def _shift(record: _Record, by_s: float, *fields: str) -> _Record:
+def _shift[Record: Struct](record: Record, by_s: float, *fields: str) -> Record:
     times = {field: getattr(record, field) for field in fields}
     return replace(record, **{field: at + by_s for field, at in times.items() if at not in (None, UNSET)})
 

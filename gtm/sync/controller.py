@@ -386,7 +386,7 @@ class SyncController:
                 try:
                     await self._apply(writer, [diff.to_write[key] for key in batch], is_watched=is_watched)
                     results |= dict.fromkeys(batch, IN_EFFECT)
-                except (ConfigError, GuardRefused):
+                except ConfigError, GuardRefused:
                     for key in batch:
                         results[key] = await self._apply_one(
                             writer, diff.to_write[key], is_watched=is_watched

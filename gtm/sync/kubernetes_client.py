@@ -56,7 +56,7 @@ def collection_path(group_version_plural: GroupVersionPlural) -> str:
 class ClusterObjects:
     """Reads objects of any kind and writes their status."""
 
-    def __init__(self, client: "KubernetesApi | ApiClient") -> None:
+    def __init__(self, client: KubernetesApi | ApiClient) -> None:
         self._api = client if isinstance(client, KubernetesApi) else KubernetesApi.from_client(client)
 
     @property

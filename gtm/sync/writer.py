@@ -75,7 +75,7 @@ class ResourceWriter:
         """Return None if the managers reject the dry run."""
         try:
             response = await self._managers.delete("documents", {**_deletion(keys), "dry_run": True})
-        except (ConfigError, GuardRefused):
+        except ConfigError, GuardRefused:
             return None
         is_mass_deletion: bool | None = response.get("is_mass_deletion")
         return is_mass_deletion

@@ -6,7 +6,6 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 import aiohttp
 import msgspec
@@ -24,7 +23,6 @@ from gtm.store.known_lineages import KnownLineages
 from gtm.takeover.host import RecoverySite, SiteMember, SiteProcess
 from gtm.takeover.local_member import DirectMember
 
-_T = TypeVar("_T")
 _TIMEOUT_S = 10.0
 
 
@@ -144,6 +142,6 @@ async def open_api(process: SiteProcess) -> AsyncIterator[aiohttp.ClientSession]
         raise NoResponse(str(error) or f"no response within {_TIMEOUT_S:g} s") from error
 
 
-async def get(api: aiohttp.ClientSession, path: str, response_type: type[_T]) -> _T:
+async def get[T](api: aiohttp.ClientSession, path: str, response_type: type[T]) -> T:
     async with api.get(path, allow_redirects=False, raise_for_status=True) as response:
         return msgspec.json.decode(await response.read(), type=response_type)

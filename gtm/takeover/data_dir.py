@@ -301,7 +301,7 @@ def _is_torn(tail: bytes, log: _Log, length: int) -> bool:
 def _is_intact(record: bytes, previous_crc: int) -> bool:
     try:
         numbers, data = _decode(record, _RECORD_DATA)
-    except (ValueError, DecodeError):
+    except ValueError, DecodeError:
         return False
     return numbers.get(_RECORD_CRC) == _crc32c(data, previous_crc)
 

@@ -60,6 +60,6 @@ async def _responds(host: str, port: int, timeout_s: float) -> bool:
             with closing(await connect_to_host(host, port)) as connection, suppress(ConnectionResetError):
                 await connection.send(b"GET /.gtm/ready HTTP/1.0\r\n\r\n")
                 await connection.receive()
-    except (OSError, LocalCheckError):
+    except OSError, LocalCheckError:
         return False
     return True

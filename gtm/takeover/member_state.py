@@ -7,7 +7,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeVar
 
 import grpc
 import grpc.aio
@@ -33,7 +32,6 @@ from gtm.takeover.database import entry_of, read_database
 from gtm.takeover.host import LogInspector, RecoveryError, RecoverySite, SiteMember
 from gtm.takeover.membership import EtcdMembershipClient
 
-_T = TypeVar("_T")
 _PAGE_KEYS = 500
 _READ_TIMEOUT_S = 30.0
 _SNAPSHOT_TIMEOUT_S = 1800.0
@@ -155,9 +153,9 @@ async def probe(member: SiteMember, timeout_s: float, prefix: str = keys.EPOCH) 
                 has_quorum = True
             listing = await client.read(prefix, keys.HISTORY_PREFIXES if voters else ())
             return MemberState(listing=listing, voters=voters, responds=True, has_quorum=has_quorum)
-    except (_Denied, CertificateExpired):
+    except _Denied, CertificateExpired:
         raise
-    except (GtmError, TimeoutError):
+    except GtmError, TimeoutError:
         return None
 
 
@@ -210,10 +208,10 @@ async def read_log_state(site: RecoverySite) -> LogState:
     return msgspec.json.decode(await site.host.inspect_log(), type=LogState)
 
 
-async def retry(site: RecoverySite, goal: str, attempt: Callable[[], Awaitable[_T]]) -> _T:
+async def retry[T](site: RecoverySite, goal: str, attempt: Callable[[], Awaitable[T]]) -> T:
     """Repeat a request that fails while a member starts or catches up."""
 
-    async def unless_expired() -> _T | CertificateExpired:
+    async def unless_expired() -> T | CertificateExpired:
         try:
             return await attempt()
         except CertificateExpired as error:

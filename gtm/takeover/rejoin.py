@@ -9,7 +9,6 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass
 from itertools import cycle
-from typing import TypeVar
 
 import msgspec
 
@@ -33,7 +32,6 @@ from gtm.takeover.member_state import (
     wait_for_quorum,
 )
 
-_T = TypeVar("_T")
 _MAX_LISTED_CHANGES = 500
 _MAX_LINE_LENGTH = 1000
 """With these limits, the journal fits into a Kubernetes ConfigMap."""
@@ -122,13 +120,13 @@ async def _replace_member(site: RecoverySite, plan: RejoinPlan, report: Callable
     await wait_for_quorum(site)
 
 
-async def _ask_cluster(
-    site: RecoverySite, plan: RejoinPlan, goal: str, request: Callable[[MemberClient], Awaitable[_T]]
-) -> _T:
+async def _ask_cluster[T](
+    site: RecoverySite, plan: RejoinPlan, goal: str, request: Callable[[MemberClient], Awaitable[T]]
+) -> T:
     """Try the members in turn, because only the leader accepts some requests."""
     members = cycle(plan.members)
 
-    async def attempt() -> _T:
+    async def attempt() -> T:
         async with open_client(next(members)) as client:
             return await request(client)
 

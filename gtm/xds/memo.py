@@ -2,9 +2,7 @@
 """A size-bounded cache for pure functions of serialised protobuf messages."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
-Result = TypeVar("Result")
 _MAX_TOTAL_BYTES = 32 << 20
 _MAX_MESSAGE_BYTES = 1 << 18
 """Larger messages are not cached, because a few of them would evict everything else."""
@@ -12,7 +10,7 @@ _ENTRY_BYTES = 512
 """The approximate overhead of one entry, excluding its message."""
 
 
-class SizeBoundedMemo(dict[bytes, Result]):
+class SizeBoundedMemo[Result](dict[bytes, Result]):
     """Maps a message to the function's result, which is computed on the first lookup.
 
     The bound is in bytes, not entries, because user-defined rules produce messages of any size. A full cache

@@ -92,11 +92,11 @@ class Resource:
     def body(self) -> bytes:
         return self._parts[0] if len(self._parts) == 1 else b"".join(self._parts)
 
-    def with_version(self, version: str) -> "Resource":
+    def with_version(self, version: str) -> Resource:
         """Return a copy with a different version."""
         return Resource(self.type_url, self.name, version, self._parts, ttl_s=self.ttl_s)
 
-    def with_ttl(self, ttl_s: float) -> "Resource":
+    def with_ttl(self, ttl_s: float) -> Resource:
         """Return a copy with a TTL. The version includes the TTL, so a new TTL is an update (xDS, "TTL")."""
         return Resource(self.type_url, self.name, f"{self.version}+{ttl_s:g}s", self._parts, ttl_s=ttl_s)
 
@@ -114,7 +114,7 @@ class Resource:
         return f"Resource({self.type_url!r}, {self.name!r}, {self.version!r})"
 
 
-def make_resource(type_url: str, name: str, message: "Message") -> Resource:
+def make_resource(type_url: str, name: str, message: Message) -> Resource:
     """Serialise a protobuf message deterministically and version it by content."""
     return resource_from_bytes(type_url, name, message.SerializeToString(deterministic=True))
 

@@ -404,7 +404,7 @@ def _build_service(
     return Service(
         key=key,
         hosts=hosts,
-        ports=tuple(map(build_port, bare_ports, document.by_port())),
+        ports=tuple(map(build_port, bare_ports, document.by_port(), strict=False)),
         callers=CallerIdentification(
             workload_trust=fleet_settings.workload_trust,
             partner_ids=tuple(

@@ -190,7 +190,7 @@ class _AssignmentPart(NamedTuple):
     """A parsed load assignment, or one part of it, with the errors in its policy and its localities."""
 
     envoy_cluster_name: str
-    locality_groups: tuple["_LocalityGroup", ...]
+    locality_groups: tuple[_LocalityGroup, ...]
     errors: tuple[str, ...]
 
 

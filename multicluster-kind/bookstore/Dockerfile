@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 # One image for all parts of the bookstore: nginx, the API, Redis and the client.
-FROM docker.io/library/python:3.13.15-slim-bookworm
+FROM docker.io/library/python:3.15.1-slim-bookworm
 # hadolint ignore=DL3008
 RUN apt-get update && DEBIAN_FRONTEND=noninteractive apt-get install -y --no-install-recommends nginx redis-server \
     && rm -rf /var/lib/apt/lists/*

@@ -81,7 +81,7 @@ class Clients:
             return Result(Outcome.NO_RESPONSE)
         except ConnectionRefusedError:
             return Result(Outcome.REFUSED)
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             return Result(Outcome.GATEWAY)
         is_slow = time.monotonic() - started_at > flow.duration_s + _SLOW_AFTER_S
         return Result(Outcome.SLOW) if is_slow and result.outcome is Outcome.OK else result
@@ -124,7 +124,7 @@ class Clients:
             try:
                 try:
                     head = await _send(reader, writer, flow)
-                except (OSError, asyncio.IncompleteReadError):
+                except OSError, asyncio.IncompleteReadError:
                     if is_kept:
                         continue
                     raise

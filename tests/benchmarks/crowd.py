@@ -49,7 +49,7 @@ class Crowd:
         self._contexts: dict[str, ssl.SSLContext] = {}
 
     @classmethod
-    def parse(cls, text: str) -> "Crowd":
+    def parse(cls, text: str) -> Crowd:
         """Of `1000x97`."""
         services, _, clusters = text.partition("x")
         return cls(Size(services=int(services), clusters=int(clusters)))

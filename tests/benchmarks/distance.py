@@ -68,7 +68,7 @@ class _Load:
     seconds: float = 0.0
     """A fixed duration, which replaces `--seconds`."""
     warm_up_s: float = _WARM_UP_S
-    background: "_Load | None" = None
+    background: _Load | None = None
 
 
 def _blackout(seconds: float) -> _Load:

@@ -118,13 +118,13 @@ class Samples:
         self.cpu_us.append((cpu_seconds(pid) - before) / completed * 1e6)
         self.lost += lost
 
-    def ratios_to(self, other: "Samples") -> tuple[float, float]:
+    def ratios_to(self, other: Samples) -> tuple[float, float]:
         """Return the ratios of rate and of CPU per query. Each is the median of the rounds' ratios, because
         the machine's speed drifts less within a round than between rounds.
         """
         return (
-            statistics.median(map(truediv, self.rates, other.rates)),
-            statistics.median(map(truediv, self.cpu_us, other.cpu_us)),
+            statistics.median(map(truediv, self.rates, other.rates, strict=False)),
+            statistics.median(map(truediv, self.cpu_us, other.cpu_us, strict=False)),
         )
 
 

@@ -173,7 +173,7 @@ def answers(port: int, within_s: float = 10.0) -> bool:
             reply = dns.query.udp(dns.message.make_query("www.bench.test", "A"), "127.0.0.1", 0.2, port)
             if reply.answer:
                 return True
-        except (dns.exception.Timeout, OSError):
+        except dns.exception.Timeout, OSError:
             continue  # its time-out is the pause
     return False
 

@@ -97,7 +97,7 @@ def wait_for(port: int, process: subprocess.Popen[bytes]) -> None:
         try:
             dns.query.udp(dns.message.make_query("www.bench.test", "A"), "127.0.0.1", 0.2, port)
             return
-        except (dns.exception.Timeout, OSError):
+        except dns.exception.Timeout, OSError:
             continue  # its time-out is the pause
     raise TimeoutError(f"nothing answers on port {port}")
 
@@ -112,7 +112,7 @@ def write_queries(folder: Path) -> dict[str, Path]:
     return {"weighted": weighted, "random names": unknown}
 
 
-def our_table() -> "object":
+def our_table() -> object:
     """The same weights and addresses as gdnsd's."""
     import msgspec
 

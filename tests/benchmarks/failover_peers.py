@@ -94,7 +94,7 @@ async def until_answer(port, label, address, pause_s):
         try:
             client.send(query)
             return record_end in await asyncio.wait_for(asyncio.get_running_loop().sock_recv(client, 512), 1)
-        except (ConnectionRefusedError, TimeoutError):
+        except ConnectionRefusedError, TimeoutError:
             return False  # the server is still starting
 
     with socket.socket(type=socket.SOCK_DGRAM) as client:

@@ -49,7 +49,7 @@ listen web
 async def responds(proxy: Pair) -> bool:
     try:
         await cpu_per_request_us(proxy, 1, 1)
-    except (AssertionError, OSError, asyncio.IncompleteReadError):
+    except AssertionError, OSError, asyncio.IncompleteReadError:
         return False
     return True
 

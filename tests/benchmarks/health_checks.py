@@ -8,7 +8,6 @@ connection. The server has two processes and a higher priority than gtm, because
 fails its checks. The measurement starts after two rounds. The control is the CPU time
 of a blocking request with the system's TLS settings.
 Budgets: no failed check and 300 MiB. A Python that resumes TLS sessions must also keep up on one core.
-On Python 3.11, each check costs a full handshake.
 """
 
 import argparse
@@ -30,7 +29,6 @@ from urllib.request import urlopen
 
 import uvloop
 
-from gtm.monitor.checks.tls import RESUMES_SESSIONS
 from tests.benchmarks.dns_servers import cpu_seconds
 from tests.support.checked_servers import OK, Ca, server_context
 from tests.support.ports import free_port
@@ -195,7 +193,7 @@ def main():
         result |= measure(directory, check, options, CURRENT)
     print(json.dumps(result))
     late = result["checks_per_s"] < 0.95 * options.targets / INTERVAL_S
-    is_too_costly = RESUMES_SESSIONS and (late or result["cores"] >= 1)
+    is_too_costly = late or result["cores"] >= 1
     return int(is_too_costly or result["not_passed"] > 0 or result["peak_mib"] >= 300)
 
 

@@ -154,7 +154,7 @@ async def planned(lab: Lab, revision: int) -> bool:
     return True
 
 
-async def arrived(lab: Lab, speaker: "Speaker") -> None:
+async def arrived(lab: Lab, speaker: Speaker) -> None:
     """Return once a change of now has reached ap's gateway, and with it all that was written before."""
     caller = Caller(lab)
     try:
@@ -185,7 +185,7 @@ async def stopped(lab: Lab, *names: str) -> AsyncIterator[None]:
         await lab.processes.restart(name)
 
 
-async def end(lab: Lab, speaker: "Speaker", *planners: str) -> None:
+async def end(lab: Lab, speaker: Speaker, *planners: str) -> None:
     """End planners, and wait until no fact is left to them any more."""
     await lab.processes.stop(*planners)
 
@@ -199,7 +199,7 @@ async def end(lab: Lab, speaker: "Speaker", *planners: str) -> None:
 @asynccontextmanager
 async def world(
     folder: Path, services: int, crowd: Crowd | None, twins: bool
-) -> AsyncIterator[tuple[Lab, "Speaker"]]:
+) -> AsyncIterator[tuple[Lab, Speaker]]:
     """A lab with the services in it; yields it and who speaks for eu in the place of its agent. `twins`: with
     all managers and DNS nodes."""
     async with Lab(folder, lambda text: print(f"  {text}", file=sys.stderr)) as lab:

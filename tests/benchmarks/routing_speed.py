@@ -15,7 +15,6 @@ import time
 from collections.abc import Callable
 from functools import partial
 from statistics import mean
-from typing import TypeVar
 
 from gtm.model.document import ClusterLimitsPart
 from gtm.model.ids import ServiceKey
@@ -32,7 +31,6 @@ from tests.support.fleet_records import report
 
 BUDGETS = {"full plan": 3000.0, "one service": 20.0, "removal, a service": 2.0, "memory, MiB": 1024.0}
 REPEATS = 5
-Result = TypeVar("Result")
 
 
 def main() -> None:
@@ -130,7 +128,7 @@ def _sicken(world: World, count: int, turn: int) -> World:
     return world.evolve(services=services, revisions=revisions)
 
 
-def _timed(work: Callable[[], Result]) -> tuple[Result, float]:
+def _timed[Result](work: Callable[[], Result]) -> tuple[Result, float]:
     started = time.process_time()
     result = work()
     return result, (time.process_time() - started) * 1000

@@ -22,7 +22,6 @@ from functools import partial
 from multiprocessing import get_context
 from pathlib import Path
 from statistics import fmean
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -76,7 +75,6 @@ CHARTS = {
     "data": ("Data volume", ("etcd_bytes", "etcd_write_bytes", "assignment", "xds_change", "dns_table")),
 }
 Figures = dict[str, float]
-Result = TypeVar("Result")
 
 
 def main() -> None:
@@ -293,7 +291,7 @@ def _write_rates(clusters: int, reports: int) -> Figures:
     }
 
 
-def _timed(work: Callable[[], Result]) -> tuple[Result, float]:
+def _timed[Result](work: Callable[[], Result]) -> tuple[Result, float]:
     started = time.process_time()
     result = work()
     return result, (time.process_time() - started) * 1000

@@ -22,8 +22,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Literal
 
-from gtm.monitor.checks.tls import RESUMES_SESSIONS
-
 Result = Mapping[str, float] | str
 """A module's ratios by key, or the reason why it has none."""
 
@@ -175,7 +173,7 @@ ROWS = (
         "https_checks_cores",
         "Cores for 5,000 HTTPS targets",
         "<=",
-        1 if RESUMES_SESSIONS else math.inf,
+        1,
     ),
 )
 

@@ -204,7 +204,7 @@ class Fleet(Lab):
             async with self.client() as api:
                 try:
                     await getattr(api, method)(path, {**body, **_REASON, "force": True})
-                except (ApiUnreachable, StoreUnavailable):
+                except ApiUnreachable, StoreUnavailable:
                     raise
                 except GtmError:
                     if method != "delete" or attempts == 1:  # An earlier attempt may have deleted it.

@@ -154,7 +154,7 @@ def _running(command: Sequence[str], port: int, folder: Path) -> Iterator[None]:
                 process.wait()
 
 
-def _wait_until_it_answers(port: int, process: "subprocess.Popen[bytes]", folder: Path) -> None:
+def _wait_until_it_answers(port: int, process: subprocess.Popen[bytes], folder: Path) -> None:
     probe = b"\0\1\0\0\0\1\0\0\0\0\0\0\7invalid\0\0\6\0\1"
     deadline = time.monotonic() + 60
     with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as client:
@@ -167,7 +167,7 @@ def _wait_until_it_answers(port: int, process: "subprocess.Popen[bytes]", folder
                 client.send(probe)
                 client.recv(512)
                 return
-            except (TimeoutError, ConnectionRefusedError):
+            except TimeoutError, ConnectionRefusedError:
                 continue
     logs = "".join(path.read_text()[-2000:] for path in folder.glob("*.log"))
     raise AssertionError(f"{process.args!r} doesn't answer: {(folder / 'output.txt').read_text()}{logs}")

@@ -44,7 +44,7 @@ class SimpleZone:
     data: Data
 
     @classmethod
-    def parse(cls, text: str, origin: str) -> "SimpleZone":
+    def parse(cls, text: str, origin: str) -> SimpleZone:
         """Read by dnspython."""
         zone = dns.zone.from_text(text, origin, relativize=False, check_origin=False)
         data: Data = {}

@@ -64,7 +64,7 @@ class Given:
     rcode: int
 
     @classmethod
-    def read(cls, wire: bytes | None) -> "Given":
+    def read(cls, wire: bytes | None) -> Given:
         assert wire is not None
         reply = dns.message.from_wire(wire)
         scopes = [option.scopelen for option in reply.options if isinstance(option, dns.edns.ECSOption)]

@@ -47,7 +47,7 @@ class Signed:
     denied: frozenset[tuple[str, frozenset[str]]]
 
     @classmethod
-    def of(cls, message: dns.message.Message) -> "Signed":
+    def of(cls, message: dns.message.Message) -> Signed:
         """What a response says in answer and authority."""
         rrsets = [*message.answer, *message.authority]
         return cls(

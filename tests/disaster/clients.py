@@ -24,7 +24,7 @@ async def resolve(node, name, client_address=None):
     query = dns.message.make_query(name, "A", use_edns=0, options=options)
     try:
         response = await dns.asyncquery.udp(query, host, _TIMEOUT_S, int(port))
-    except (dns.exception.Timeout, OSError):
+    except dns.exception.Timeout, OSError:
         return []
     return [record.to_text() for records in response.answer for record in records]
 
@@ -69,5 +69,5 @@ class Clients:
                 timeout=aiohttp.ClientTimeout(total=_TIMEOUT_S),
             ) as response:
                 return {(await response.json())["cluster"] if response.ok else FAILED}
-        except (aiohttp.ClientError, TimeoutError):
+        except aiohttp.ClientError, TimeoutError:
             return {FAILED}

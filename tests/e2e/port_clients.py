@@ -91,7 +91,7 @@ async def xds(address, credential, *, node_id, type_url, name="*", bundle=None, 
         try:
             await stream.send(type_url, [name])
             await stream.receive()
-        except (EOFError, grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        except EOFError, grpc.aio.AioRpcError, asyncio.InvalidStateError:
             assert (await stream.end()).name in _REJECTIONS
             return False
         return True

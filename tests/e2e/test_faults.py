@@ -226,5 +226,5 @@ async def _is_silent(address: str) -> bool:
             session.get(f"http://{address}/healthz") as response,
         ):
             return not response.status
-    except (aiohttp.ClientError, TimeoutError):
+    except aiohttp.ClientError, TimeoutError:
         return True

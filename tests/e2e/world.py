@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import aiohttp
 import dns.asyncquery
@@ -27,7 +27,6 @@ from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
 from gtm.store.etcd.store import EtcdStore
 from tests.support.command import Command
 
-T = TypeVar("T")
 MARKS = [pytest.mark.e2e, pytest.mark.asyncio(loop_scope="session")]
 """Of every module here: one event loop for all, and time for the start of a lab."""
 CLIENTS = {"eu": "192.0.2.9", "us": "198.51.100.9", "ap": "203.0.113.9"}
@@ -168,7 +167,7 @@ class World:
             return status
 
 
-async def eventually(ask: Callable[[], Awaitable[T | None]], what: str, timeout_s: float = 90.0) -> T:
+async def eventually[T](ask: Callable[[], Awaitable[T | None]], what: str, timeout_s: float = 90.0) -> T:
     """The first answer that isn't None or false; asked ten times a second."""
     last: object = None
     try:

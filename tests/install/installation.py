@@ -90,7 +90,7 @@ class Installation:
             query = dns.message.make_query("www.example.test", "A")
             try:
                 response = dns.query.udp(query, "127.0.0.1", port=port, timeout=1)
-            except (dns.exception.Timeout, OSError):
+            except dns.exception.Timeout, OSError:
                 return False
             return [str(record) for rrset in response.answer for record in rrset] == ["127.0.0.11"]
 

@@ -4,7 +4,7 @@
     python -m tests.install.without_compiler PYTHON
 
 It takes the newest release of each dependency from the package registry. `make test-newest-dependencies`
-runs it with the current Python, and `make test-newest-python` with the newest one.
+runs it with the current Python.
 """
 
 import asyncio

@@ -56,6 +56,6 @@ def test_any_zone_file_is_rejected_or_answers_every_query(lines: list[str], incl
 def test_any_generate_line_is_bounded(text: str) -> None:
     try:
         count = sum(1 for _ in expand_generate(split_fields(text)))
-    except (GenerateError, ValueError):
+    except GenerateError, ValueError:
         return
     assert count <= MAX_GENERATED_RECORDS

@@ -3,7 +3,6 @@
 
 import json
 from pathlib import Path
-from typing import TypeAlias
 
 import yaml
 from hypothesis import example, given, settings
@@ -17,7 +16,7 @@ from gtm.xds.snapshot import build_snapshot, check_snapshot
 from tests.support.effort import tries
 from tests.support.gateway_world import Fleet, route, service_document
 
-Value: TypeAlias = "str | int | float | bool | list[Value] | dict[str, Value] | None"
+type Value = str | int | float | bool | list[Value] | dict[str, Value] | None
 GOLDEN = Path(__file__).parents[1] / "contract" / "golden"
 SEEDS = [json.loads(path.read_bytes()) for path in sorted(GOLDEN.glob("config.*.json"))]
 """A sound document of every kind."""

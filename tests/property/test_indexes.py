@@ -2,7 +2,6 @@
 """Each index gives the same results as a linear search, in the same order."""
 
 from collections.abc import Callable
-from typing import TypeVar
 
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -22,7 +21,6 @@ def _mapping(**fields: st.SearchStrategy[object]) -> st.SearchStrategy[object]:
     return st.fixed_dictionaries(fields)
 
 
-Kind = TypeVar("Kind", bound=DocumentBase)
 _NAME, _NAMESPACE = st.sampled_from(["a", "b"]), st.sampled_from(["a", "shop", "istio-system"])
 _LABELS = st.dictionaries(st.sampled_from(["app", "tier"]), _NAME)
 _PUBLIC = st.sampled_from(["a.example.com", "b.a.example.com", "a.shop"])
@@ -37,7 +35,9 @@ _REFS = st.lists(_mapping(kind=st.sampled_from(["Service", "Gateway"]), name=_NA
 _SELECTOR = st.none() | _mapping(matchLabels=_LABELS)
 
 
-def _some(kind: type[Kind], **spec: st.SearchStrategy[object]) -> st.SearchStrategy[list[Kind]]:
+def _some[Kind: DocumentBase](
+    kind: type[Kind], **spec: st.SearchStrategy[object]
+) -> st.SearchStrategy[list[Kind]]:
     metadata = _mapping(name=_NAME, namespace=_NAMESPACE, labels=_LABELS)
     whole = st.fixed_dictionaries({"metadata": metadata, "spec": st.fixed_dictionaries(spec)})
     return st.lists(whole.map(kind.model_validate), min_size=2, max_size=6)

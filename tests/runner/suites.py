@@ -113,7 +113,7 @@ _ORDINARY = _split(
 # The lab's 30 processes take a core on a slow machine, and would starve other tests of real processes.
 # The cut-off test sends a fixed rate of requests, which a starved machine cannot serve.
 _ORDINARY |= {name: replace(_ORDINARY[name], alone=True) for name in ("e2e", "extended-e2e")}
-# Tracing doubles the time of the unit tests in Python 3.11, so only `.ci/run all` and `make coverage` trace.
+# Tracing slows the unit tests down, so only `.ci/run all` and `make coverage` trace.
 if os.environ.get("TRACE_COVERAGE") == "true":
     _ORDINARY |= {name: replace(_ORDINARY[name], coverage=True) for name in _UNIT_JOBS}
 

@@ -93,7 +93,7 @@ class Browser:
         await self.ask("Page.navigate", url=url)
 
     @asynccontextmanager
-    async def new_tab(self) -> AsyncIterator["Browser"]:
+    async def new_tab(self) -> AsyncIterator[Browser]:
         """Open another tab with the same cookies and local storage, but its own session storage."""
         before = {target["targetId"] for target in (await self.ask("Target.getTargets"))["targetInfos"]}
         script = "open('about:blank', '_blank', 'noopener')"

@@ -48,7 +48,7 @@ class BundleServer:
                 lines = [f"HTTP/1.1 {self.status}", *(f"{name}: {value}" for name, value in headers.items())]
                 writer.write("\r\n".join([*lines, "", ""]).encode() + body)
                 await writer.drain()
-        except (ConnectionError, asyncio.IncompleteReadError, ssl.SSLError):
+        except ConnectionError, asyncio.IncompleteReadError, ssl.SSLError:
             pass  # the client disconnected
         finally:
             writer.close()

@@ -37,7 +37,7 @@ class Ingress:
             await asyncio.sleep(self.delay_s)
             writer.write(f"HTTP/1.1 {self.status} X\r\nLocation: /login\r\n\r\nendless".encode())
             await reader.read()
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             pass  # a TCP check
         finally:
             writer.close()

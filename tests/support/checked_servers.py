@@ -87,7 +87,7 @@ class Site:
                 await self.response(reader, writer)
             else:
                 writer.write(self.response)
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             pass
         finally:
             writer.close()

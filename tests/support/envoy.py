@@ -70,7 +70,7 @@ class Envoy:
     """One Envoy process, with its admin interface on TCP and its standard output captured."""
 
     def __init__(
-        self, process: asyncio.subprocess.Process, admin: str, log: Path, stdout: "OutputSocket"
+        self, process: asyncio.subprocess.Process, admin: str, log: Path, stdout: OutputSocket
     ) -> None:
         self._process = process
         self._admin = admin

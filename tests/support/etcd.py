@@ -164,7 +164,7 @@ class EtcdCluster:
                 await member.launch()
             try:
                 await asyncio.gather(*(member.ready() for member in self.members))
-            except (RuntimeError, TimeoutError):  # a port was taken meanwhile
+            except RuntimeError, TimeoutError:  # a port was taken meanwhile
                 await self._kill_and_remove_data()
                 if attempt == 2:
                     shutil.rmtree(self._dir, ignore_errors=True)

@@ -45,7 +45,7 @@ def _is_free(address: str, kind: socket.SocketKind, port: int) -> bool:
 def _reserve(port: int) -> bool:
     try:
         fcntl.lockf(_lock_file(), fcntl.LOCK_EX | fcntl.LOCK_NB, 1, port)
-    except (BlockingIOError, PermissionError):
+    except BlockingIOError, PermissionError:
         return False
     _reserved.append(port)
     if len(_reserved) > _MAX_RESERVED:

@@ -77,7 +77,7 @@ class QueryStream:
         try:
             query = dns.message.make_query(name, "A")
             reply = await transport(query, "127.0.0.1", timeout=self._timeout_s, port=self._port)
-        except (OSError, EOFError, dns.exception.Timeout):
+        except OSError, EOFError, dns.exception.Timeout:
             self.outcomes["lost"] += 1
         else:
             addresses = " ".join(rdata.to_text() for section in reply.answer for rdata in section)

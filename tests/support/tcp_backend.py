@@ -59,7 +59,7 @@ class Line:
         try:
             async with asyncio.timeout(90):
                 return await self._reader.readexactly(len(text)) == text.encode()
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             return False
 
     async def ended(self, within_s: float = 30.0) -> bool:

@@ -15,7 +15,7 @@ import structlog
 
 from gtm.kubernetes.client import CONFLICT, NOT_FOUND, UNREACHABLE, KubernetesApi, KubernetesApiError
 from gtm.kubernetes.informer import Informer, WatchedResource
-from gtm.kubernetes.objects import DecodedObjectT, KubernetesObject, ObjectChange
+from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.document.gateway_api.http_route import GATEWAY_GROUP
 from gtm.model.document.health_check import pem_certificates
 from gtm.model.errors import ConfigError
@@ -114,7 +114,7 @@ class HostCertificateWatcher:
                 while not await self._read_secrets():
                     await wait_for_event(self._changed, 1.0)
 
-    def _informer(
+    def _informer[DecodedObjectT](
         self, plural: str, object_type: type[DecodedObjectT], objects: dict[ServiceKey, DecodedObjectT]
     ) -> Informer[DecodedObjectT]:
         def on_changes(changes: list[ObjectChange[DecodedObjectT]]) -> None:

@@ -217,7 +217,7 @@ class DrillOrderExecutor:
         try:
             async with asyncio.timeout(_RESULT_WRITE_TIMEOUT_S):
                 await self._heartbeat.write([put])
-        except (StoreUnavailable, StaleWrite, TimeoutError):
+        except StoreUnavailable, StaleWrite, TimeoutError:
             _log.info("drill_answer_waits", order=order_id)  # the publisher writes it when it can
 
     def _queue_report(self) -> Put:

@@ -7,21 +7,19 @@ it, which also limits the writes to etcd that a stranger can cause.
 
 from collections import Counter, deque
 from collections.abc import Hashable, Iterable
-from typing import Generic, TypeVar
 
 from gtm.model.ids import ServiceName
 
-_Key = TypeVar("_Key", bound=Hashable)
 _MAX_SERVICES = 200
 
 
-class _Repeated(Generic[_Key]):
+class _Repeated[Key: Hashable]:
     def __init__(self, *, window_reports: int, min_reports: int) -> None:
-        self._reports = deque[frozenset[_Key]](maxlen=window_reports)
+        self._reports = deque[frozenset[Key]](maxlen=window_reports)
         self._min_reports = min_reports
-        self.keys = frozenset[_Key]()
+        self.keys = frozenset[Key]()
 
-    def record(self, keys: frozenset[_Key]) -> None:
+    def record(self, keys: frozenset[Key]) -> None:
         self._reports.append(keys)
         counts = Counter(key for report in self._reports for key in report)
         self.keys = frozenset(key for key in counts if counts[key] >= self._min_reports or key in self.keys)

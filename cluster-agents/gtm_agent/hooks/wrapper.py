@@ -47,7 +47,7 @@ def main() -> None:
     try:
         hook = _Hook(options.role, options.timeout, options.command, os.environ["STATE_DIRECTORY"])
         source = socket.socket(fileno=0)
-    except (KeyError, OSError):
+    except KeyError, OSError:
         parser.error("this command runs only as the ExecStart of gtm-hook@.service")
     os.set_blocking(sys.stderr.fileno(), False)  # a stalled journal must not delay the deadline
     with source:
@@ -57,7 +57,7 @@ def main() -> None:
             hook.serve(source)
 
 
-def _serve_until_idle(listener: socket.socket, hook: "_Hook") -> None:
+def _serve_until_idle(listener: socket.socket, hook: _Hook) -> None:
     while True:
         if select.select([listener], [], [], _POLL_S)[0]:
             threading.Thread(target=hook.serve, args=[listener.accept()[0]]).start()

@@ -5,7 +5,6 @@ Other fields are dropped during decoding, which keeps memory use low with 50,000
 """
 
 from collections.abc import Mapping
-from typing import TypeVar
 
 import msgspec
 
@@ -115,6 +114,3 @@ class EndpointSlice(KubernetesObject, frozen=True, rename="camel"):
     address_type: str = "IPv4"
     endpoints: tuple[SliceEndpoint, ...] | None = None
     ports: tuple[SlicePort, ...] | None = None
-
-
-KubeObjectT = TypeVar("KubeObjectT", bound=KubernetesObject)

@@ -59,7 +59,7 @@ ProbeInconclusive or LocalCheckError if the check is inconclusive.
 @dataclass(slots=True)
 class _PrometheusHealthProbe:
     spec: ProbeSpec
-    task: "asyncio.Task[None]"
+    task: asyncio.Task[None]
     state: ProbeState[bool] = UNKNOWN
     failure_reason: str = ""
     inconclusive_reason: str = ""
@@ -203,7 +203,7 @@ class ProbeScheduler:
         _log_transition(key, before.up, status)
         self._on_change(key.service)
 
-    def _start_prometheus_probe(self, key: ServiceEndpointKey, spec: ProbeSpec) -> "asyncio.Task[None]":
+    def _start_prometheus_probe(self, key: ServiceEndpointKey, spec: ProbeSpec) -> asyncio.Task[None]:
         return self._group.create_task(
             self._run_prometheus_probe(key, spec), name=f"probe {key.service} {key.address}:{key.port}"
         )

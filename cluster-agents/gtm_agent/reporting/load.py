@@ -263,6 +263,6 @@ class LoadTracker:
                         (ServiceKey.parse(row.service), row.source): row.requests_per_second
                         for row in report.loads
                     }
-            except (RecordError, ValueError):
+            except RecordError, ValueError:
                 continue  # invalid record; the load is measured again
         return dict(sorted(rates.items()))

@@ -41,7 +41,7 @@ class SiteNodes:
         self._path = settings.state_dir / "site-nodes.json"
         try:
             self._declared = msgspec.json.decode(self._path.read_bytes(), type=list[str])
-        except (OSError, ValueError, msgspec.DecodeError):
+        except OSError, ValueError, msgspec.DecodeError:
             self._declared = []
 
     @property

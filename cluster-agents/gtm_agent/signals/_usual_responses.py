@@ -30,7 +30,7 @@ class Responses:
     successes: int = 0
     failures: Counter[FailureKind] = field(default_factory=Counter)
 
-    def add(self, other: "Responses") -> None:
+    def add(self, other: Responses) -> None:
         self.duration_s += other.duration_s
         self.successes += other.successes
         self.failures.update(other.failures)

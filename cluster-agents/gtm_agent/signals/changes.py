@@ -40,6 +40,6 @@ async def _follow_stored_responses(store: Store, cluster: str, windows: Response
         if values or isinstance(event, Listing):
             try:
                 report = msgspec.json.decode(next(iter(values), None) or b"{}", type=SignalReport)
-            except (msgspec.DecodeError, UnicodeDecodeError):
+            except msgspec.DecodeError, UnicodeDecodeError:
                 report = SignalReport()
             windows.note_stored(report, asyncio.get_running_loop().time())

@@ -84,7 +84,7 @@ def _histogram(series: InstantVector, ms_per_unit: float, window_s: float) -> tu
     try:
         for rate, labels in series:
             totals[float(labels["le"]) * ms_per_unit] += rate * window_s
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return ()
     points = sorted(
         (bound, count) for bound, count in totals.items() if _MIN_BOUND_MS < bound < _MAX_BOUND_MS

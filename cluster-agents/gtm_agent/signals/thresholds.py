@@ -21,5 +21,5 @@ async def follow_thresholds(store: Store, settings: dict[ServiceKey, GrayFailure
             try:
                 part = msgspec.json.decode(change.value or b"")["spec"]["routing"]["grayFailure"]
                 settings[service] = GrayFailurePart.model_validate(part)
-            except (msgspec.MsgspecError, ValueError, KeyError, TypeError):
+            except msgspec.MsgspecError, ValueError, KeyError, TypeError:
                 settings.pop(service, None)  # It is unset or deleted, or invalid, which the managers report.

@@ -74,7 +74,7 @@ class AttemptSample:
         for column in columns:
             counts[column] += attempts
             counts[column + 1] += error_count
-        counts[_LATENCY:end] = map(add, counts[_LATENCY:end], latency_bucket_counts)
+        counts[_LATENCY:end] = map(add, counts[_LATENCY:end], latency_bucket_counts, strict=False)
 
     def add_counts(self, report: LocalAttemptCounts, failing_4xx: Collection[int] = ()) -> None:
         """Add a gateway's counts. A waiting attempt leaves a bucket when it enters the next one."""
@@ -134,7 +134,7 @@ class SignalWindow:
             for total in totals:
                 total.append(0)
         statuses = [sample.statuses.get(status, 0) for status in self._statuses]
-        latest = array("q", map(add, totals[-1], sample.counts + statuses))
+        latest = array("q", map(add, totals[-1], sample.counts + statuses, strict=False))
         latest[_MS] += max(1, round(1000 * interval_s))
         totals.append(latest)
         self.intervals_since_recovery = None
@@ -202,7 +202,7 @@ class SignalWindow:
 
     def signal(self) -> Signal | None:
         """Return the window's counts, or None if it has no attempt."""
-        counts = list(map(sub, self._running_totals[-1], self._running_totals[0]))
+        counts = list(map(sub, self._running_totals[-1], self._running_totals[0], strict=False))
         attempts = counts[_ATTEMPTS]
         latency = _latency_between(self._running_totals[0], self._running_totals[-1])
         if not attempts:
@@ -370,7 +370,7 @@ def _latency_between(start_totals: Sequence[int], end_totals: Sequence[int]) -> 
     this span. No more attempts can be beyond a bound than beyond the previous one, so an old hang adds
     nothing.
     """
-    latency = list(map(sub, end_totals[_LATENCY:_SIZE], start_totals[_LATENCY:_SIZE]))
+    latency = list(map(sub, end_totals[_LATENCY:_SIZE], start_totals[_LATENCY:_SIZE], strict=False))
     if min(latency) < 0:
         beyond = accumulate((sum(latency[bucket:]) for bucket in range(len(latency) + 1)), min)
         return [entered - left for entered, left in pairwise(beyond)]

@@ -46,7 +46,7 @@ class Backend:
             else:
                 writer.write(self.raw)
                 await writer.drain()
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             pass
         finally:
             writer.close()
@@ -55,7 +55,7 @@ class Backend:
             self.open -= 1
 
     @asynccontextmanager
-    async def running(self) -> AsyncIterator["Backend"]:
+    async def running(self) -> AsyncIterator[Backend]:
         server = await asyncio.start_server(self._serve, HOST, 0)
         self.port = server.sockets[0].getsockname()[1]
         try:

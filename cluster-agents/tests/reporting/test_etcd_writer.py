@@ -19,7 +19,7 @@ PREFIX = "clusters/eu/"
 @asynccontextmanager
 async def publishing(
     *there: Put, store: MemoryStore | None = None
-) -> AsyncIterator[tuple[MemoryStore, ReportPublisher, "asyncio.Task[None]"]]:
+) -> AsyncIterator[tuple[MemoryStore, ReportPublisher, asyncio.Task[None]]]:
     """A publisher at work, and its store, in which `there` stands already."""
     store, registry = store or MemoryStore(), CollectorRegistry()
     await store.commit((), there)

@@ -54,7 +54,7 @@ class Authenticator:
         trust_domain: str,
         *,
         access_file: AccessFileWatcher | None = None,
-        oidc: "OidcVerifier | None" = None,
+        oidc: OidcVerifier | None = None,
         requests_per_s_per_caller: float = 200.0,
     ) -> None:
         self._trust_domain = trust_domain

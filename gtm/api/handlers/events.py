@@ -84,7 +84,7 @@ class Events:
                     await _write(response, b"".join(messages))
                     last_write_at = now
                 await wait_for_event(changed, KEEPALIVE_S)
-        except (ConnectionError, TimeoutError):
+        except ConnectionError, TimeoutError:
             if request.transport:
                 request.transport.abort()
         finally:

@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 class Federator(Protocol):
     """The part of a manager that maintains federated trust bundles."""
 
-    def bundle_statuses(self) -> "Sequence[TrustBundleStatus]":
+    def bundle_statuses(self) -> Sequence[TrustBundleStatus]:
         """Return the status of every trust domain's bundle, the local one first."""
         ...
 
@@ -33,7 +33,7 @@ class Federator(Protocol):
         """Return the SPIFFE bundle document in effect, or None if there is none."""
         ...
 
-    async def refresh(self, federation_name: str) -> "TrustBundleStatus | None":
+    async def refresh(self, federation_name: str) -> TrustBundleStatus | None:
         """Fetch one bundle now. Return None if there is no Federation with this name."""
         ...
 

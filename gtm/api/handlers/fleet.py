@@ -217,7 +217,7 @@ class FleetHandlers:
         world, plan = self._manager.world, self._manager.plan
         inputs = (plan.services, world.documents, world.profiles, world.vantages)
         cached = self._explained
-        if cached is None or not all(map(is_, inputs, cached[0])):
+        if cached is None or not all(map(is_, inputs, cached[0], strict=False)):
             cached = self._explained = inputs, await asyncio.to_thread(explained_plan, world, plan)
         return replace(plan, services=cached[1].services)
 

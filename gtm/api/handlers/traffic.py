@@ -9,7 +9,6 @@ import asyncio
 import time
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import TypeVar
 
 from aiohttp import web
 from prometheus_client import CollectorRegistry
@@ -33,7 +32,6 @@ COSTLY_S = 0.25
 MAX_PAUSE_S = 5.0
 """After a costly update, requests reuse its result for a while, so that many viewers cannot slow planning."""
 _QUERIES = "gtm_dns_queries_total"
-Result = TypeVar("Result")
 
 
 class TrafficReads:
@@ -96,7 +94,7 @@ class TrafficReads:
     async def _sample(self) -> None:
         await self._update_and_read(self._sample_dns, may_run_inline=is_small_state(self._manager.world))
 
-    async def _update_and_read(
+    async def _update_and_read[Result](
         self, read_tables: Callable[[], Result], *, may_run_inline: bool = False
     ) -> Result:
         """Bring the tables up to date, then call `read_tables`."""

@@ -5,7 +5,6 @@ The cursor is the last row's key, so pages do not shift when rows are added or r
 """
 
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from aiohttp import web
 
@@ -13,10 +12,9 @@ from gtm.control.errors import NotFound
 from gtm.model.errors import ConfigError
 
 MAX_PAGE_ROWS = 10_000
-PageRowT = TypeVar("PageRowT")
 
 
-def paginate(
+def paginate[PageRowT](
     request: web.Request, rows: Sequence[PageRowT], cursor_of: Callable[[PageRowT], str]
 ) -> tuple[Sequence[PageRowT], int, dict[str, str]]:
     """Return the rows that `limit` and `after` select, with the status and headers.

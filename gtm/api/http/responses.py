@@ -7,7 +7,6 @@ Tracebacks go to the log and never into a response.
 
 import re
 from collections.abc import Awaitable, Callable, Iterable, Mapping
-from typing import TypeVar
 
 import msgspec
 import structlog
@@ -26,7 +25,6 @@ from gtm.model.errors import (
 )
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
-RequestBodyT = TypeVar("RequestBodyT", bound=msgspec.Struct)
 
 _log = structlog.get_logger()
 
@@ -67,7 +65,9 @@ _JSON = re.compile(r"application/(json|[\w.-]+\+json|octet-stream)")
 """Accepts `octet-stream` because that is the default when a client sends no content type."""
 
 
-async def read_body(request: web.Request, model: type[RequestBodyT]) -> RequestBodyT:
+async def read_body[RequestBodyT: msgspec.Struct](
+    request: web.Request, model: type[RequestBodyT]
+) -> RequestBodyT:
     """Decode the body as `model`. Raises ConfigError if it is invalid, and NotJson for another type."""
     if not _JSON.fullmatch(request.content_type.lower()):
         raise NotJson(

@@ -3,21 +3,19 @@
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from itertools import takewhile
-from typing import TypeVar
 
 from gtm.cli.watch import Row
 from gtm.model.geography.areas import AREA_NAMES, UNLOCATED, area_of_locality
 
-_Item = TypeVar("_Item")
 _MAX_NAMED = 3
 _PREFIX = "clients:"
 
 
-def group_areas(
-    items: Iterable[_Item], source_of: Callable[[_Item], str], key: Callable[[_Item], Hashable]
-) -> list[list[_Item]]:
+def group_areas[Item](
+    items: Iterable[Item], source_of: Callable[[Item], str], key: Callable[[Item], Hashable]
+) -> list[list[Item]]:
     """Group the items of areas that have the same key. The item of any other source is a group of its own."""
-    groups: dict[Hashable, list[_Item]] = {}
+    groups: dict[Hashable, list[Item]] = {}
     for index, item in enumerate(items):
         kind, _, name = source_of(item).partition(":")
         is_area = kind == "clients" and (area_of_locality(name) or name == UNLOCATED)

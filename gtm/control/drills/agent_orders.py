@@ -182,7 +182,7 @@ def _orders_of(state: State, world: World) -> list[tuple[FaultOrder, DrillFault]
 
 
 def _with_blocked_callers(
-    order: FaultOrder, fault: DrillFault, world: World, manager_identity: "Identity"
+    order: FaultOrder, fault: DrillFault, world: World, manager_identity: Identity
 ) -> FaultOrder:
     """For a cut link, add the SPIFFE IDs of the gateways and witnesses at the other end to the order."""
     if not isinstance(fault, CutFault):
@@ -202,7 +202,7 @@ def _with_blocked_callers(
     return replace(order, callers=tuple(map(str, callers)))
 
 
-def _signed_order_put(order: FaultOrder, manager_identity: "Identity") -> Put:
+def _signed_order_put(order: FaultOrder, manager_identity: Identity) -> Put:
     from gtm.identity.signed_text import sign
 
     signed = sign(manager_identity, PURPOSE, msgspec.json.encode(order).decode())

@@ -1,8 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks what blocks every drill: the kill switch, a running drill or rollout, and the override lock."""
 
-from typing import TypeVar
-
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.drill.records import LOCK, STOP, DrillKillSwitch, DrillLock
@@ -13,7 +11,6 @@ from gtm.store import keys
 from gtm.store.codec import decode_or_none
 from gtm.store.protocol import Compare, Entry, Store
 
-T = TypeVar("T")
 _ROLLOUTS = "rollouts/"
 
 
@@ -73,7 +70,7 @@ def describe_kill_switch(entry: Entry) -> str:
     return f"all drills are stopped{attribution}; `gtm drill allow` lets them begin again"
 
 
-def decode_entry(entry: Entry | None, record_type: type[T]) -> T | None:
+def decode_entry[T](entry: Entry | None, record_type: type[T]) -> T | None:
     """Decode an entry. Return None if it is missing or unreadable."""
     if entry is None:
         return None

@@ -9,7 +9,6 @@ time without one, its lock and overrides expire, so a crashed drill cleans up af
 import asyncio
 import time
 from collections.abc import Awaitable, Callable, Mapping, Sequence
-from typing import TypeVar
 
 import msgspec
 from msgspec.structs import replace
@@ -53,7 +52,6 @@ from gtm.runtime.retry import Backoff
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Delete, Entry, Put, WriteOperation
 
-T = TypeVar("T")
 RENEW_BELOW_S = 20.0
 """The lock and overrides are renewed when less than this time remains."""
 _ATTEMPTS = 5
@@ -472,7 +470,7 @@ class DrillRepository:
         await transactions.commit(store, world, compares, operations, actor, audit_action, audit_details)
 
 
-async def _retry_on_conflict(write: Callable[[], Awaitable[T]]) -> T:
+async def _retry_on_conflict[T](write: Callable[[], Awaitable[T]]) -> T:
     """Retry a read-modify-write that lost against a concurrent writer."""
     return await Backoff(0.01, 0.2).call(write, retry_on=StaleWrite, max_attempts=_ATTEMPTS)
 

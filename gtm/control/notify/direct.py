@@ -112,7 +112,7 @@ class DirectSender:
     def _load(self) -> dict[str, Incident]:
         try:
             return msgspec.json.decode(self._path.read_bytes(), type=dict[str, Incident])
-        except (OSError, ValueError, msgspec.DecodeError):
+        except OSError, ValueError, msgspec.DecodeError:
             return {}
 
     async def _save(self, announced: dict[str, Incident]) -> None:

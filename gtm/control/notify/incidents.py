@@ -106,7 +106,7 @@ class IncidentAnnouncer:
 
     def _due_messages(
         self,
-        open_incidents: "_OpenIncidentTable",
+        open_incidents: _OpenIncidentTable,
         must_wait: Callable[[Incident], bool],
         monotonic_s: float,
     ) -> Iterator[NotificationMessage]:

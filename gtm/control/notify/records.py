@@ -2,7 +2,7 @@
 """The records under `notifications/` in the store, other than the log entries. Pure."""
 
 from collections.abc import Mapping
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 
@@ -40,7 +40,6 @@ aside.
 
 Writer: Managers
 """
-_T = TypeVar("_T")
 _ServiceMasksByCondition = tuple[
     tuple[ClusterAlertCondition, Annotated[str, msgspec.Meta(pattern="^[0-9a-f]+$")]], ...
 ]
@@ -129,11 +128,11 @@ def sequence_of(entry: Entry) -> int:
     return int(digits) if digits.isdecimal() else 0
 
 
-def decode(entry: Entry | None, record_type: type[_T]) -> _T | None:
+def decode[T](entry: Entry | None, record_type: type[T]) -> T | None:
     """Return an entry's record, or None if it is missing or corrupt."""
     try:
         return msgspec.json.decode(entry.value, type=record_type) if entry else None
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         return None
 
 

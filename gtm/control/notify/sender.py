@@ -95,7 +95,7 @@ class Sender:
             try:
                 while self._election.leading and await self.send_next():
                     self._backoff.reset()
-            except (StoreUnavailable, StaleWrite):
+            except StoreUnavailable, StaleWrite:
                 continue  # the cursor is still behind, so `wake` is set again
             except NotDelivered as error:
                 if not error.responded and self._backoff.failures >= _HAND_OVER_AFTER:

@@ -6,7 +6,6 @@ import os
 import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 import aiohttp
 from yarl import URL
@@ -29,7 +28,6 @@ MAX_RETRY_AFTER_S = 3600.0
 _REJECTIONS = frozenset({400, 409, 413, 422})
 """The statuses that can concern one message. All others concern the destination or its credentials."""
 _MAX_FILE_BYTES = 16 * 1024
-_T = TypeVar("_T")
 
 
 class NotDelivered(GtmError):
@@ -115,7 +113,7 @@ def _validated_webhook_url(text: str) -> str:
     return text
 
 
-def _read_setting_file(setting_name: str, path: Path, parse: Callable[[str], _T]) -> _T:
+def _read_setting_file[T](setting_name: str, path: Path, parse: Callable[[str], T]) -> T:
     """Parse a small file. Errors omit the path, because a secret may have been pasted in its place."""
     try:
         descriptor = os.open(path, os.O_RDONLY | os.O_NONBLOCK)

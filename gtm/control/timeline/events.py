@@ -94,7 +94,7 @@ class StoredEvent(TimelineEvent, frozen=True, kw_only=True):
         event = TimelineEvent(**fields)
         return event if len(self.services) <= MAX_SERVICES else replace(event, services=())
 
-    def with_added_services(self, services: Iterable[str]) -> "StoredEvent":
+    def with_added_services(self, services: Iterable[str]) -> StoredEvent:
         return replace(self, services=tuple(sorted({*self.services, *services})[: MAX_SERVICES + 1]))
 
 

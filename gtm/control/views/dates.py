@@ -1,8 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """Converts plan times to Unix times for the API, whose clients compare them with their own clocks. Pure."""
 
-from typing import TypeVar
-
 from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
@@ -13,14 +11,12 @@ from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.recovery_run import RecoveryRun
 from gtm.model.single_active import Switchover
 
-_Record = TypeVar("_Record", bound=Struct)
-
 
 def date_of(plan_time: PlanTime | None, calendar: Calendar) -> UnixTime | None:
     return None if plan_time is None else calendar.unix_time(plan_time)
 
 
-def with_dates(record: _Record, calendar: Calendar, *fields: str) -> _Record:
+def with_dates[Record: Struct](record: Record, calendar: Calendar, *fields: str) -> Record:
     times = {field: getattr(record, field) for field in fields}
     return replace(record, **{field: date_of(at, calendar) for field, at in times.items() if at is not UNSET})
 

@@ -6,7 +6,6 @@ follows the same hosts, selectors and conflicts as the gateways.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import TypeVar
 
 from gtm.control.writes.bystanders import without_bystanders
 from gtm.control.writes.proposed_state import changes_behavior, states_around
@@ -37,8 +36,6 @@ _NAMESPACE_KINDS = frozenset({"EnvoyFilter", "WasmPlugin"})
 _UNTRANSLATED_KINDS = _FLEET_KINDS | {"GlobalService", "DnsZone", "DnsPublication", "Witness", "DrillPlan"}
 """A fleet with only these kinds has no routes or policies, and need not load Envoy's API."""
 
-_Value = TypeVar("_Value")
-
 
 def affected_services(
     world: World, documents_to_write: Sequence[Document], keys_to_delete: Collection[DocumentKey]
@@ -66,7 +63,7 @@ def affected_services(
     return AffectedServices(services=tuple(sorted(map(str, services))), namespaces=tuple(sorted(namespaces)))
 
 
-def _differing(old: Mapping[ServiceKey, _Value], new: Mapping[ServiceKey, _Value]) -> set[ServiceKey]:
+def _differing[Value](old: Mapping[ServiceKey, Value], new: Mapping[ServiceKey, Value]) -> set[ServiceKey]:
     pairs = ((key, old.get(key), new.get(key)) for key in old.keys() | new.keys())
     return {key for key, first, second in pairs if first is not second and first != second}
 

@@ -181,7 +181,7 @@ def link_of(encoded_record: bytes) -> AuditRecordLink:
     """The hashes of a stored record."""
     try:
         previous = msgspec.json.decode(encoded_record, type=_AuditChainLink).previous
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         previous = None
     return AuditRecordLink(previous, _audit_record_digest(encoded_record))
 

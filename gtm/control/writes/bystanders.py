@@ -11,7 +11,6 @@ connection costs only time. If a resource can apply to services that it does not
 import re
 from collections import defaultdict, deque
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from typing import TypeVar
 from weakref import ref
 
 from gtm.model.document import (
@@ -32,8 +31,6 @@ from gtm.model.persistent_map import Map
 from gtm.model.world import World
 from gtm.policy.index.hosts import hosts_of
 
-_Key = TypeVar("_Key")
-_Value = TypeVar("_Value")
 _ROUTES = (VirtualService, HTTPRoute, GRPCRoute, TCPRoute, TLSRoute)
 NAME = re.compile(r"[a-z0-9*][a-z0-9_./-]*")
 _JSON_ESCAPE = re.compile(r"\\[nrt]")
@@ -233,5 +230,5 @@ def _without(world: World, omitted: Collection[DocumentKey]) -> World:
     )
 
 
-def _except(table: Map[_Key, _Value], keys: Collection[object]) -> Map[_Key, _Value]:
+def _except[Key, Value](table: Map[Key, Value], keys: Collection[object]) -> Map[Key, Value]:
     return Map({key: each for key, each in table.items() if key not in keys})

@@ -132,7 +132,7 @@ async def _read(store: Store) -> tuple[list[UndoneVersion], int]:
         return [], 0
     try:
         return msgspec.json.decode(entry.value, type=list[UndoneVersion]), entry.mod_revision
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return [], entry.mod_revision
 
 

@@ -5,17 +5,14 @@ It lets a worker load a table of thousands of names in milliseconds, using littl
 """
 
 from collections.abc import Callable, ItemsView, Iterator, KeysView, Mapping, ValuesView
-from typing import TypeVar, overload
+from typing import overload
 
 import msgspec
 
 _MAX_CACHED = 4096
 
-Value = TypeVar("Value")
-Other = TypeVar("Other")
 
-
-class LazyDict(dict[bytes, Value]):
+class LazyDict[Value](dict[bytes, Value]):
     """Decodes the values of `raw` with `decode`. The underlying dict caches recently decoded values."""
 
     __slots__ = ("_decode", "raw")
@@ -37,8 +34,8 @@ class LazyDict(dict[bytes, Value]):
     @overload
     def get(self, key: bytes, default: None = None, /) -> Value | None: ...
     @overload
-    def get(self, key: bytes, default: Value | Other, /) -> Value | Other: ...
-    def get(self, key: bytes, default: Value | Other | None = None, /) -> Value | Other | None:
+    def get[Other](self, key: bytes, default: Value | Other, /) -> Value | Other: ...
+    def get[Other](self, key: bytes, default: Value | Other | None = None, /) -> Value | Other | None:
         return self[key] if key in self.raw else default
 
     def __contains__(self, key: object) -> bool:
@@ -50,7 +47,7 @@ class LazyDict(dict[bytes, Value]):
     def __len__(self) -> int:
         return len(self.raw)
 
-    def differing_keys(self, other: "LazyDict[Value]") -> set[bytes]:
+    def differing_keys(self, other: LazyDict[Value]) -> set[bytes]:
         """Return the keys whose encoded values differ, or that only one dictionary has."""
         own_values, other_values = self.raw, other.raw
         return {
@@ -71,7 +68,7 @@ class LazyDict(dict[bytes, Value]):
         return ItemsView(_UncachedView(self.raw, self._decode))
 
 
-class _UncachedView(Mapping[bytes, Value]):
+class _UncachedView[Value](Mapping[bytes, Value]):
     """A view that decodes values without caching them."""
 
     def __init__(

@@ -80,7 +80,7 @@ class TableInputs:
     stale_clusters: frozenset[str] = frozenset()
     layout: ServedNameLayout | None = None
 
-    def has_same_claims(self, previous: "TableInputs") -> bool:
+    def has_same_claims(self, previous: TableInputs) -> bool:
         """Return whether every service claims the same names as before."""
         if self.plans.keys() != previous.plans.keys():
             return False

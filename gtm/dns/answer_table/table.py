@@ -155,7 +155,7 @@ class AnswerTable:
         *,
         not_ready: bool,
         findings: tuple[str, ...] = (),
-        inputs: "TableInputs | None" = None,
+        inputs: TableInputs | None = None,
         digest: str = "",
         localities: ClientLocalities | None = None,
         encoded_zones: Mapping[bytes, msgspec.Raw] | None = None,
@@ -241,24 +241,24 @@ class AnswerTable:
             cycle = self._variants[shares] = interleave(shares)
         return cycle
 
-    def with_servfail(self) -> "AnswerTable":
+    def with_servfail(self) -> AnswerTable:
         """Return a copy that answers every query with SERVFAIL and extended error 14 (RFC 8914)."""
         return self._copy(self.serial, not_ready=True)
 
-    def with_serial(self, serial: int) -> "AnswerTable":
+    def with_serial(self, serial: int) -> AnswerTable:
         """Return a copy with another serial for the zones that derive theirs."""
         return self._copy(serial, not_ready=self.not_ready)
 
     def with_zones(
-        self, replacement_zones: Mapping[bytes, ZoneTable], previous: "AnswerTable | None"
-    ) -> "AnswerTable":
+        self, replacement_zones: Mapping[bytes, ZoneTable], previous: AnswerTable | None
+    ) -> AnswerTable:
         """Return a copy with the replacement zones. Zones shared with `previous` are not encoded again."""
         body = msgspec.structs.replace(self._body, zones={**self.zones, **replacement_zones})
         return build_table(
             body, self.serial, self.findings, self.inputs, localities=self.localities, previous=previous
         )
 
-    def _copy(self, serial: int, *, not_ready: bool) -> "AnswerTable":
+    def _copy(self, serial: int, *, not_ready: bool) -> AnswerTable:
         return AnswerTable(
             self._body,
             self._encoded,
@@ -367,7 +367,7 @@ def build_table(
     body: TableBody,
     soa_serial: int,
     findings: tuple[str, ...] = (),
-    inputs: "TableInputs | None" = None,
+    inputs: TableInputs | None = None,
     *,
     localities: ClientLocalities | None = None,
     previous: AnswerTable | None = None,

@@ -49,7 +49,7 @@ class EntryFactory:
         respond: Respond,
         counters: QueryCounters,
         pick_cycle_start: Callable[[int], int],
-        previous: "EntryFactory | None",
+        previous: EntryFactory | None,
     ) -> None:
         self._table = table
         self._respond = respond

@@ -61,7 +61,7 @@ class SignedDenials:
             section = self._sections.get((zone.origin, origin_offset_in_qname)) or self._signed_soa_section(
                 zone, origin_offset_in_qname
             )
-        except (MissingPrivateKey, SigningBudgetExceeded):
+        except MissingPrivateKey, SigningBudgetExceeded:
             return None
         authority_count = 2 + 2 * len(signatures.rdatas)
         header = bytes((0x84 | query[2] & 1, query[3] & 0x10 | rcode, 0, 1, 0, 0, 0, authority_count, 0, 1))

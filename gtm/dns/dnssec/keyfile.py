@@ -74,7 +74,7 @@ def read_pair(file_stem: str, private_key_text: str) -> ZoneKeyPair:
         key_bytes = base64.b64decode(fields.get("PrivateKey", "").strip(), validate=True)
         private_key = _private_key_from_bytes(algorithm, key_bytes)
         times = _read_times(fields)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise ConfigError([f"{file_stem}.private: invalid private key or timestamp"]) from None
     for is_ksk in (True, False):  # the key tag covers the flags, so it reveals the SEP flag
         key = _zone_key(zone, algorithm, private_key, times, is_ksk=is_ksk)

@@ -14,6 +14,6 @@ if TYPE_CHECKING:
 class LoadedKeys:
     """The loaded keys, the read errors, and the loaded keys whose files have disappeared."""
 
-    key_pairs: "tuple[ZoneKeyPair, ...]" = ()
+    key_pairs: tuple[ZoneKeyPair, ...] = ()
     errors: tuple[str, ...] = ()
     keys_with_deleted_files: tuple[ZoneKey, ...] = ()

@@ -35,7 +35,7 @@ class SignerProvider(Protocol):
     error: str
     signing_s: float
 
-    def signer(self, table: AnswerTable, now: float) -> "Signer | None":
+    def signer(self, table: AnswerTable, now: float) -> Signer | None:
         """Return the current signer, which is the same object until the keys or the hour change."""
 
 
@@ -141,9 +141,7 @@ class Signer:
         self.cache = cache or SignatureCache()
         self.budgets = udp_tcp_budgets or (SigningBudget(0), SigningBudget(0))
 
-    def renewed(
-        self, now: float, sign_function_by_dnskey: Mapping[bytes, SignBytes] | None = None
-    ) -> "Signer":
+    def renewed(self, now: float, sign_function_by_dnskey: Mapping[bytes, SignBytes] | None = None) -> Signer:
         """Return a signer for a new time step or new keys, or self if neither changed."""
         if sign_function_by_dnskey is None and int(now) // STEP_S * STEP_S == self.step_start:
             return self

@@ -87,7 +87,7 @@ class PlaceLocalityIndex:
         return self.locality_by_continent.get(continent, NO_LOCALITY) if locality is None else locality
 
 
-def places_of(spec: "ClientMapSpec") -> PlaceLocalityIndex:
+def places_of(spec: ClientMapSpec) -> PlaceLocalityIndex:
     """Return the continents, countries and subdivisions that the localities list, and the map's areas."""
     index = {name: position for position, name in enumerate(locality_names(spec))}
     areas = sorted({*AREA_NAMES, *(part.name for part in spec.sub_areas)}) if spec.has_areas else []
@@ -100,7 +100,7 @@ def places_of(spec: "ClientMapSpec") -> PlaceLocalityIndex:
     )
 
 
-def geography_of_place(spec: "ClientMapSpec", place: GeoIpCodes) -> Geography:
+def geography_of_place(spec: ClientMapSpec, place: GeoIpCodes) -> Geography:
     """Return a geography that puts every address in one place, to explain the answer for one client."""
     locality_index = places_of(spec).find(*place)
     return Geography(
@@ -108,7 +108,7 @@ def geography_of_place(spec: "ClientMapSpec", place: GeoIpCodes) -> Geography:
     )
 
 
-def locality_of_client(spec: "ClientMapSpec", client: IPAddress, place: GeoIpCodes | None) -> str:
+def locality_of_client(spec: ClientMapSpec, client: IPAddress, place: GeoIpCodes | None) -> str:
     """Return one client's locality without compiling the map. `place` is its entry in the GeoIP database."""
     if match := _longest_prefix(spec, client):
         return match[1]
@@ -116,7 +116,7 @@ def locality_of_client(spec: "ClientMapSpec", client: IPAddress, place: GeoIpCod
     return spec.fallback_locality if index == NO_LOCALITY else locality_names(spec)[index]
 
 
-def _longest_prefix(spec: "ClientMapSpec", client: IPAddress) -> tuple[str, str] | None:
+def _longest_prefix(spec: ClientMapSpec, client: IPAddress) -> tuple[str, str] | None:
     """Return the longest prefix that covers the client, and its locality."""
     client = unmapped(client)
     address = int(client)
@@ -130,7 +130,7 @@ def _longest_prefix(spec: "ClientMapSpec", client: IPAddress) -> tuple[str, str]
 
 
 def describe_client_rule(
-    spec: "ClientMapSpec | None", client: IPAddress, place: GeoIpCodes | None = None
+    spec: ClientMapSpec | None, client: IPAddress, place: GeoIpCodes | None = None
 ) -> str:
     """Describe the rule of the client map that assigns a client to its locality. `place` is the client's
     entry in the GeoIP database, or None if that is unknown.
@@ -163,13 +163,13 @@ def describe_client_rule(
     return f"{located}, which no locality lists; {otherwise}"
 
 
-def locality_names(spec: "ClientMapSpec") -> tuple[str, ...]:
+def locality_names(spec: ClientMapSpec) -> tuple[str, ...]:
     """Return the names that locality indices refer to."""
     return tuple(sorted(locality.name for locality in spec.all_localities))
 
 
 def compile_client_map(
-    spec: "ClientMapSpec | None", geoip_locality_ranges: Geography | None = None
+    spec: ClientMapSpec | None, geoip_locality_ranges: Geography | None = None
 ) -> ClientLocalities:
     """Compile a client map. The longest prefix wins, then the geography, then the map's fallback locality.
     Without a map, one unnamed locality covers all addresses.
@@ -180,7 +180,7 @@ def compile_client_map(
 
 
 @lru_cache(maxsize=2)
-def _compile(spec: "ClientMapSpec", geoip_locality_ranges: Geography | None) -> ClientLocalities:
+def _compile(spec: ClientMapSpec, geoip_locality_ranges: Geography | None) -> ClientLocalities:
     """Cached, because every new plan needs the map, and a large one takes seconds to compile."""
     names = locality_names(spec)
     index = {name: position for position, name in enumerate(names)}

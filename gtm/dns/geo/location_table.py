@@ -27,7 +27,7 @@ class LocationRules(msgspec.Struct, frozen=True):
     fallback_index: int
 
     @classmethod
-    def of(cls, spec: "ClientMapSpec") -> Self:
+    def of(cls, spec: ClientMapSpec) -> Self:
         names = locality_names(spec)
         areas = {part.name: part.area for part in spec.sub_areas}
         stored_names = tuple(areas.get(name, name) for name in names)

@@ -38,7 +38,7 @@ class GeographyCache:
         self._cache_key: tuple[object, ...] = ()
         self._geography = Geography()
 
-    def read(self, spec: "ClientMapSpec | None") -> Geography | None:
+    def read(self, spec: ClientMapSpec | None) -> Geography | None:
         """Return the geography, or None without a file. Read errors raise ConfigError and keep the cache."""
         if spec is None or spec.maxmind is None:
             return None

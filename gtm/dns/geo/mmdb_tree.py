@@ -38,7 +38,7 @@ class _Ranges(NamedTuple):
     high: NDArray[np.uint64]
     low: NDArray[np.uint64]
 
-    def select(self, selection: slice | NDArray[np.bool_]) -> "_Ranges":
+    def select(self, selection: slice | NDArray[np.bool_]) -> _Ranges:
         return _Ranges(self.values[selection], self.high[selection], self.low[selection])
 
 

@@ -113,7 +113,7 @@ def renew_cookie_secret(state_dir: Path) -> bool:
         if time.time() - path.stat().st_mtime < _SECRET_AGE_S:
             return False
         previous_secrets = parse_secrets(read_text(path), str(path))[:1]
-    except (FileNotFoundError, ConfigError, UnicodeDecodeError):
+    except FileNotFoundError, ConfigError, UnicodeDecodeError:
         previous_secrets = ()
     text = "".join(secret.hex() + "\n" for secret in (os.urandom(SECRET_SIZE), *previous_secrets))
     with replacing(path, "cookie.next") as temporary:
@@ -198,7 +198,7 @@ def read_worker_pid(state_dir: Path, worker_index: int) -> int:
     """Return the PID in a worker's PID file, or 0."""
     try:
         return int(pid_path(state_dir, worker_index).read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         return 0
 
 

@@ -68,7 +68,7 @@ def parse_tsig_keys(text: str, source_name: str) -> tuple[TsigKey, ...]:
         try:
             secret_bytes = b64decode(secret[1], validate=True) if secret else b""
             name_wire = name_from_text(name.rstrip(".") + ".").lower()
-        except (ValueError, InvalidNameError):
+        except ValueError, InvalidNameError:
             secret_bytes, name_wire = b"", b""
         if algorithm_name not in _MAC_SIZES:
             supported = ", ".join(_MAC_SIZES)

@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from functools import partial
 from operator import attrgetter
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -30,8 +29,6 @@ from gtm.dns.publish.report import PublishFault
 from gtm.dns.publish.txt_registry import ZoneContents
 from gtm.model.document import CloudflarePart, DnsPublicationSpec
 
-_T = TypeVar("_T")
-
 _PAGE_SIZE = 1000
 _ENV_VAR = "CLOUDFLARE_API_TOKEN"
 
@@ -41,8 +38,8 @@ class _PageInfo(msgspec.Struct):
     total_count: int
 
 
-class _CloudflareResponse(msgspec.Struct, Generic[_T]):
-    result: _T
+class _CloudflareResponse[T](msgspec.Struct):
+    result: T
     result_info: _PageInfo | None = None
 
 
@@ -194,6 +191,6 @@ class Cloudflare(Provider):
 def _cloudflare_error_text(body: bytes) -> str:
     try:
         errors = msgspec.json.decode(body, type=_CloudflareFailure).errors
-    except (msgspec.MsgspecError, ValueError):
+    except msgspec.MsgspecError, ValueError:
         return ""
     return "; ".join(f"{error.message} (code {error.code})" for error in errors)

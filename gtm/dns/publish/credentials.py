@@ -6,13 +6,11 @@ import os
 import re
 from collections.abc import Callable
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from gtm.identity.key_files import require_private
 from gtm.model.errors import ConfigError
 from gtm.monitor.checks.secret_files import read_secret
-
-_T = TypeVar("_T")
 
 _MAX_BYTES = 64 * 1024
 _API_TOKEN = re.compile(r"[\w.-]+", re.A)
@@ -27,7 +25,7 @@ class AwsKeys(NamedTuple):
     aws_session_token: str | None
 
 
-def read_credentials(path: str, parse: Callable[[str], _T]) -> _T:
+def read_credentials[T](path: str, parse: Callable[[str], T]) -> T:
     """Parse a file that only its owner can read. Raises ConfigError."""
     require_private(Path(path), 0o600)
     try:

@@ -61,7 +61,7 @@ class WeightedRecords(Records, frozen=True):
     sets: tuple[WeightedClusterRecords, ...]
 
     @classmethod
-    def of(cls, ttl: int, sets: Iterable[WeightedClusterRecords]) -> "WeightedRecords":
+    def of(cls, ttl: int, sets: Iterable[WeightedClusterRecords]) -> WeightedRecords:
         ordered = tuple(sorted(sets))
         return cls(ttl, tuple(sorted({rdata for share in ordered for rdata in share.rdatas})), ordered)
 

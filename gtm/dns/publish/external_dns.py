@@ -196,7 +196,7 @@ def _types_of(endpoints: Iterable[ExternalDnsEndpoint]) -> set[str]:
 def annotation_of(body: KubernetesObjectJson, key: str) -> str:
     try:
         return str(body["metadata"]["annotations"][key])
-    except (KeyError, TypeError):
+    except KeyError, TypeError:
         return ""
 
 
@@ -418,7 +418,7 @@ def parse_object(manifest_yaml: str) -> KubernetesObjectJson:
     """Return the object in a file, or {} if the file is damaged."""
     try:
         body = yaml.load(manifest_yaml, Loader=_LOADER)  # noqa: S506 - a safe loader
-    except (yaml.YAMLError, ValueError):
+    except yaml.YAMLError, ValueError:
         return {}
     return body if isinstance(body, dict) else {}
 
@@ -442,7 +442,7 @@ def endpoints_of(body: KubernetesObjectJson) -> list[ExternalDnsEndpoint]:
 def _parse_withdrawn_annotation(body: KubernetesObjectJson) -> list[ExternalDnsEndpoint]:
     try:
         return _parse_external_dns_endpoints(json.loads(body["metadata"]["annotations"][WITHDRAWN]))
-    except (KeyError, TypeError, ValueError):
+    except KeyError, TypeError, ValueError:
         return []
 
 

@@ -8,7 +8,7 @@ import asyncio
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from importlib.util import find_spec
-from typing import ClassVar, TypeVar
+from typing import ClassVar
 
 import msgspec
 
@@ -18,8 +18,6 @@ from gtm.dns.publish.report import PublishFault
 from gtm.dns.publish.txt_registry import ZoneContents
 from gtm.model.errors import ConfigError
 from gtm.runtime.retry import parse_retry_after
-
-_T = TypeVar("_T")
 
 MAX_PAGES = 2000
 _REQUEST_INTERVAL_S = 0.3
@@ -75,7 +73,7 @@ class Provider(ABC):
         """Return the desired records as the provider would store them."""
         return names
 
-    async def _request(self, send: Callable[[], object], response_type: type[_T]) -> _T:
+    async def _request[T](self, send: Callable[[], object], response_type: type[T]) -> T:
         """Run a blocking SDK call in a thread, and validate its result."""
         if find_spec(self.sdk_module) is None:
             fix = f"install gtm with the {self.extra} extra (pip install '.[{self.extra}]')"
@@ -91,7 +89,7 @@ class Provider(ABC):
             raise self._error(str(error)) from None
         except TimeoutError:
             raise self._error("the request timed out") from None
-        except (msgspec.MsgspecError, ValueError, LookupError, TypeError, AttributeError, RecursionError):
+        except msgspec.MsgspecError, ValueError, LookupError, TypeError, AttributeError, RecursionError:
             raise self._invalid_response() from None
 
     def _error(self, text: str, retry_after_header: str | None = None) -> PublishFault:

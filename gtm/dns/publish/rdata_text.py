@@ -22,7 +22,7 @@ def parse_rdatas(rtype: int, texts: Iterable[str]) -> tuple[bytes, ...]:
         values = [
             dns.rdata.from_text(dns.rdataclass.IN, rdtype, text, root, relativize=False) for text in texts
         ]
-    except (dns.exception.DNSException, ValueError):
+    except dns.exception.DNSException, ValueError:
         return ()
     return tuple(sorted(value.to_digestable() for value in values))
 
@@ -31,5 +31,5 @@ def type_number(name: str) -> int:
     """Return a record type's number, or the reserved number 0 for a provider's own type."""
     try:
         return int(dns.rdatatype.from_text(name))
-    except (dns.exception.DNSException, ValueError):
+    except dns.exception.DNSException, ValueError:
         return 0

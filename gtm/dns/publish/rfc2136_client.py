@@ -220,15 +220,6 @@ class ZoneServer:
         except OSError as error:
             reason = error.strerror or str(error)
             raise PublishFault(f"{self._server_label}: can't be reached: {reason}; is it up?") from error
-        finally:
-            _raise_lost_cancellation()
-
-
-def _raise_lost_cancellation() -> None:
-    """dnspython uses `asyncio.wait_for`, which in Python 3.11 drops a cancellation that meets a result."""
-    task = asyncio.current_task()
-    if task is not None and task.cancelling():
-        raise asyncio.CancelledError
 
 
 def read_key(settings: TsigPart) -> dns.tsig.Key:

@@ -177,7 +177,7 @@ class Route53(Provider):
             try:
                 fields = fields_of(record_set)
                 group = groups.setdefault((parse_name(fields.name), type_number(fields.type)), [])
-            except (msgspec.ValidationError, InvalidNameError):
+            except msgspec.ValidationError, InvalidNameError:
                 raise self._invalid_response() from None
             if record_set not in group:  # pages can overlap
                 group.append(record_set)

@@ -156,7 +156,7 @@ def hex_to_bytes(text: str) -> bytes:
     """Decode hexadecimal text. Raises RdataError."""
     try:
         return binascii.unhexlify(text)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise RdataError(f"{text}: is not hexadecimal with two digits per byte") from None
 
 
@@ -164,7 +164,7 @@ def base64_to_bytes(text: str) -> bytes:
     """Decode base 64 text (RFC 4648 section 4). Raises RdataError."""
     try:
         return base64.b64decode(text.encode("ascii"), validate=True)
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise RdataError(f"{text}: is not base 64") from None
 
 

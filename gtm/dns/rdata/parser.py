@@ -85,7 +85,7 @@ def _generic_from_text(fields: Sequence[Token]) -> bytes:
     try:
         length = int(fields[1].text)
         rdata = bytes.fromhex("".join(field.text for field in fields[2:]))
-    except (IndexError, ValueError):
+    except IndexError, ValueError:
         raise RdataError("generic data must have the form \\# LENGTH HEX") from None
     if length != len(rdata):
         raise RdataError(f"generic data declares {length} bytes but has {len(rdata)}")
@@ -107,7 +107,7 @@ def _check_generic(rtype: int, rdata: bytes) -> None:
             is_valid = _skip_name(rdata, 2) <= len(rdata) and split_svcb(rdata) is not None
         else:
             is_valid = True
-    except (IndexError, RdataError):
+    except IndexError, RdataError:
         is_valid = False
     if not is_valid:
         raise RdataError(f"generic data is not a valid {type_name(rtype)} record")

@@ -37,7 +37,7 @@ def next_hash_and_types(fields: Sequence[Token], origin: bytes) -> bytes:
     text = fields[0].text.upper()
     try:
         data = base64.b32hexdecode(text + "=" * (-len(text) % 8))
-    except (binascii.Error, ValueError):
+    except binascii.Error, ValueError:
         raise RdataError(f"{fields[0].text}: is not base 32 with extended hex alphabet") from None
     if not 0 < len(data) < 256:
         raise RdataError("the hash must be 1 to 255 bytes long")

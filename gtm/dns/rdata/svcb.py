@@ -175,7 +175,7 @@ def split_svcb(rdata: bytes) -> tuple[int, bytes, dict[int, bytes]]:
             params[key] = rdata[end : end + length]
             previous_key = key
             end += length
-    except (IndexError, struct.error):
+    except IndexError, struct.error:
         raise RdataError("its parameters are truncated") from None
     return int.from_bytes(rdata[:2], "big"), target, params
 

@@ -74,7 +74,7 @@ class ControlSocket:
             sock.send(msgspec.json.encode(status))
         except BlockingIOError:
             return
-        except (OSError, msgspec.DecodeError):
+        except OSError, msgspec.DecodeError:
             self._poller.unregister(fd)
             del self._supervisors[fd]
             sock.close()

@@ -80,5 +80,5 @@ class UdpResponder:
 
     def _answer(self, queries: Sequence[bytes], clients: Sequence[bytes]) -> list[bytes]:
         if self._rate_limited_responder is None:
-            return list(map(self._cache.answer_packed, queries, clients))
+            return list(map(self._cache.answer_packed, queries, clients, strict=False))
         return list(map(self._rate_limited_responder.answer, queries, clients, repeat(time.monotonic())))

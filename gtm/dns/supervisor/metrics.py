@@ -5,7 +5,6 @@ Workers count in memory and report their counters with each liveness check.
 """
 
 from collections.abc import Hashable, Iterator, Mapping
-from typing import TypeVar
 
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
@@ -99,10 +98,7 @@ class SigningCounters:
         self._limited_denials.inc(status.unsigned - previous.unsigned)
 
 
-CounterLabels = TypeVar("CounterLabels", bound=Hashable)
-
-
-def _increases(
+def _increases[CounterLabels: Hashable](
     previous_counts: Mapping[CounterLabels, int], current_counts: Mapping[CounterLabels, int]
 ) -> Iterator[tuple[CounterLabels, int]]:
     """Yield each counter that increased, with its increase."""

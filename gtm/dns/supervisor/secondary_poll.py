@@ -46,7 +46,7 @@ async def poll_secondary(
                     return SecondaryPollResult(serial, differing_name=name_to_text(name))
     except _BadResponse as error:
         return SecondaryPollResult(error=f"does not serve the zone ({error})")
-    except (ValueError, IndexError):
+    except ValueError, IndexError:
         return SecondaryPollResult(error="does not serve the zone (malformed record)")
     return SecondaryPollResult(serial)
 

@@ -263,7 +263,7 @@ class WorkerSlot:
         try:
             pid = int(pid_path(self._state_dir, self.index).read_text())
             argv = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
-        except (OSError, ValueError):
+        except OSError, ValueError:
             return None
         return pid if b"gtm.dns.worker" in argv and str(self._state_dir).encode() in argv else None
 

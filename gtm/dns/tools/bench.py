@@ -210,7 +210,7 @@ class _Run:
                     self._read_frames(client, now)
                 else:
                     raise ConnectionResetError("the server closed the connection")
-        except (BlockingIOError, ConnectionRefusedError):
+        except BlockingIOError, ConnectionRefusedError:
             return
 
     def _read_frames(self, client: _BenchSocket, now: float) -> None:

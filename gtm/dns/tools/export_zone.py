@@ -139,6 +139,6 @@ def rdata_text(rtype: int, rdata: bytes) -> str:
             ).to_text()
         )
         round_trips = encode_rdata(rtype, split_fields(text), b"\0") == rdata
-    except (dns.exception.DNSException, RdataError, ValueError):
+    except dns.exception.DNSException, RdataError, ValueError:
         return generic
     return text if round_trips else generic

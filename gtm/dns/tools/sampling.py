@@ -38,7 +38,7 @@ async def sample(
     try:
         try:
             responses = await _over_tcp(endpoint, queries)
-        except (OSError, EOFError):
+        except OSError, EOFError:
             responses = await _over_udp(endpoint, queries)
     except OSError as error:
         raise QueryFailed("it does not respond") from error

@@ -90,7 +90,7 @@ class HttpsConnection(asyncio.Protocol):
             for event in events:  # h2 has already applied later resets, so skip those streams
                 if getattr(event, "stream_id", None) not in reset_streams:
                     self._handle_event(event)
-        except (ProtocolError, ValueError):  # undecodable headers raise ValueError
+        except ProtocolError, ValueError:  # undecodable headers raise ValueError
             self._flush()
             self._transport.close()
             return
@@ -164,7 +164,7 @@ def _query_of(headers: Mapping[str, str], body: bytes) -> bytes | int:
     text = parse_qs(url.query).get("dns", [""])[0]
     try:
         return urlsafe_b64decode(text + "=" * (-len(text) % 4)) or 400
-    except (NotBase64, ValueError):
+    except NotBase64, ValueError:
         return 400
 
 

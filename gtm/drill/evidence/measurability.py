@@ -38,7 +38,7 @@ _SPARE_HOLD_S = 10
 
 
 def check_expectations(
-    plan: RoutingPlan, spec: DrillPlanSpec, forecast: "Forecast", *, is_lab: bool
+    plan: RoutingPlan, spec: DrillPlanSpec, forecast: Forecast, *, is_lab: bool
 ) -> list[str]:
     """Return a rejection for each expectation that the scenario and its forecast rule out."""
     rejections = []
@@ -103,7 +103,7 @@ def _requested_sources(plan: RoutingPlan, spec: DrillPlanSpec, *, is_lab: bool) 
 
 
 def _check_probes(
-    plan: RoutingPlan, spec: DrillPlanSpec, forecast: "Forecast", requested: Mapping[str, tuple[str, ...]]
+    plan: RoutingPlan, spec: DrillPlanSpec, forecast: Forecast, requested: Mapping[str, tuple[str, ...]]
 ) -> list[str]:
     probes = spec.steady_state_hypothesis.probes
     probed = {
@@ -138,7 +138,7 @@ def _check_probes(
 
 
 def _check_move_expectations(
-    spec: DrillPlanSpec, forecast: "Forecast", measured: Mapping[str, ServiceMove], *, has_unknown_probe: bool
+    spec: DrillPlanSpec, forecast: Forecast, measured: Mapping[str, ServiceMove], *, has_unknown_probe: bool
 ) -> list[str]:
     """Reject `moved` and `shifted` if too little traffic will leave."""
     needed = {"moved": 0.99, "shifted": 0.9, "failedShareAfterShift": 0.9}

@@ -23,7 +23,7 @@ def with_redacted_scenario(record: Mapping[str, object]) -> dict[str, object]:
     return redact_scenario(record)
 
 
-def with_redacted_title(spec: "DrillPlanSpec") -> "DrillPlanSpec":
+def with_redacted_title(spec: DrillPlanSpec) -> DrillPlanSpec:
     """Redact the title, which overrides and records repeat. Shorten it if that makes it too long."""
     title = redact_urls(spec.title)
     while len(redacted := redact_urls(title)) > _MAX_TITLE_LENGTH:

@@ -164,7 +164,7 @@ def _kind_of_old_event(event: Event) -> EventKind:
 
 
 def evaluate_expectations(
-    expect: "ExpectPart",
+    expect: ExpectPart,
     measured_durations: Times,
     request_counts: Counts,
     forecast_error_points: float | None,

@@ -74,7 +74,7 @@ def peer_spiffe_ids_from_grpc(
     try:
         certificate, peer = _parse_leaf(certificates[0])
         check_validity(certificate, datetime.now(UTC))
-    except (WireError, ValueError):
+    except WireError, ValueError:
         return ()
     return (str(peer),) if required_trust_domain in (None, peer.trust_domain) else ()
 

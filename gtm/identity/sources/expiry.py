@@ -52,7 +52,7 @@ def file_dates(name: str, chain: Path, bundle: Path | None = None) -> tuple[Cert
     """Like `chain_dates`. Unreadable files have no dates, and the code that uses them reports why."""
     try:
         return chain_dates(name, read_pem(chain), read_pem(bundle) if bundle else b"")
-    except (OSError, WireError):
+    except OSError, WireError:
         return ()
 
 

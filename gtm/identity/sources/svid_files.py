@@ -236,7 +236,7 @@ class IdentityFiles:
     def _key_errors(self, leaf: x509.Certificate, key_pem: bytes) -> list[str]:
         try:
             key = load_pem_private_key(key_pem, password=None)
-        except (ValueError, TypeError):
+        except ValueError, TypeError:
             return [f"{self.key_path}: not an unencrypted PEM private key; reissue the identity"]
         if key.public_key() != leaf.public_key():
             return [f"{self.key_path}: key does not match {self.svid_path.name}; reissue the identity"]

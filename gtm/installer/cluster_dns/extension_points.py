@@ -134,7 +134,7 @@ def _check_unclaimed(object_name: str, words: Iterable[str]) -> None:
 def _stub_domains(config_map: Manifest) -> dict[str, list[str]]:
     try:
         return dict(json.loads(_data(config_map).get("stubDomains", "").strip() or "{}"))
-    except (ValueError, TypeError):
+    except ValueError, TypeError:
         raise UnsupportedDns(f"stubDomains in {STUB_DOMAINS} is not a JSON object") from None
 
 

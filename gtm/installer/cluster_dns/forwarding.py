@@ -65,7 +65,7 @@ async def add_forwarding(cluster: ClusterClient, progress: Progress, timeout_s: 
     try:
         await _write(cluster, objects, patches)
         await _wait_for_names(cluster, egress, progress, min(timeout_s, _MAX_RELOAD_S))
-    except (InstallError, asyncio.CancelledError):  # An interruption must not leave an untested change.
+    except InstallError, asyncio.CancelledError:  # An interruption must not leave an untested change.
         if is_new:
             await remove_forwarding(cluster)
             progress(f"  {cluster.name}: the change to cluster DNS was undone")

@@ -115,7 +115,7 @@ async def _other_site(
     try:
         async with asyncio.timeout(_OTHER_SITE_TIMEOUT_S):
             return await _with_role(cluster) if await is_cluster_of(cluster, member, domain) else None
-    except (InstallError, TimeoutError):
+    except InstallError, TimeoutError:
         if saved is None:
             return None
         return _as_tie_breaker(cluster.spec) if saved.is_tie_breaker else cluster.spec

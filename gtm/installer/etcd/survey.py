@@ -86,6 +86,6 @@ async def read_view(member: KubernetesMember) -> MemberView | None:
             maintenance = rpc_pb2_grpc.MaintenanceStub(channel)
             status = await maintenance.Status(rpc_pb2.StatusRequest(), timeout=_STATUS_TIMEOUT_S)
             urls = await EtcdMembershipClient(channel).voter_urls()
-    except (grpc.aio.AioRpcError, CommandFailed):
+    except grpc.aio.AioRpcError, CommandFailed:
         return None
     return MemberView(has_leader=bool(status.leader), commit_index=status.raftIndex, voter_urls=urls)

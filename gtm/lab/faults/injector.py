@@ -121,7 +121,7 @@ class FaultServer:
                 response = await self._handle_request(line, undo_steps)
                 writer.write(msgspec.json.encode(response) + b"\n")
                 await writer.drain()
-        except (asyncio.CancelledError, ConnectionError):
+        except asyncio.CancelledError, ConnectionError:
             pass
         finally:
             self._connection_tasks.discard(task)

@@ -254,7 +254,7 @@ class PublicationOutput:
             raise ConfigError([f"node {proposal.active_node} publishes this zone; run the command there"])
         return proposal
 
-    def _open(self, publication: DnsPublication) -> "_Destination":
+    def _open(self, publication: DnsPublication) -> _Destination:
         return _Destination(publication, self._source, self._zone_leases)
 
     def reconcile_now(self, publication_name: str) -> None:

@@ -41,7 +41,7 @@ class PublicationRunner:
         publication: DnsPublication,
         source: PublicationSource,
         open_destination: Callable[[DnsPublication], _Destination],
-        metrics: "PublicationMetrics",
+        metrics: PublicationMetrics,
         report_alerts: Callable[[], None],
     ) -> None:
         self.publication = publication

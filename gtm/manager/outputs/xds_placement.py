@@ -2,7 +2,6 @@
 """Tells agents which managers they belong to, and prepares for an agent that is about to move here. IO."""
 
 from collections.abc import Awaitable, Callable
-from typing import TypeAlias
 
 import grpc
 import msgspec
@@ -15,7 +14,7 @@ from gtm.xds.assignment.lineage_check import LINEAGE, ManagerLineage
 from gtm.xds.assignment.placement import LOCATE, PREPARE, SERVICE, AgentPlacement
 from gtm.xds.server.snapshot_cache import SnapshotCache
 
-_Context: TypeAlias = "grpc.aio.ServicerContext[bytes, bytes]"
+type _Context = grpc.aio.ServicerContext[bytes, bytes]
 
 
 class PlacementService:

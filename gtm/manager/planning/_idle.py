@@ -48,7 +48,7 @@ def carry_forward(previous: Cycle, world: World) -> Cycle | None:
 def _only_time_passed(before: World, after: World) -> bool:
     return (
         after.clock >= before.clock
-        and all(map(is_, _other_fields(before), _other_fields(after)))
+        and all(map(is_, _other_fields(before), _other_fields(after), strict=False))
         and (after.heartbeats is before.heartbeats or set(after.heartbeats) == set(before.heartbeats))
     )
 

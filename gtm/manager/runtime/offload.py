@@ -9,15 +9,13 @@ import asyncio
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Generic, TypeVar
 
-Result = TypeVar("Result")
 INLINE_LIMIT_S = 0.003
 """CPU time for which work may block the event loop."""
 _MAX_REMEMBERED_S = 4 * INLINE_LIMIT_S
 
 
-class Offloader(Generic[Result]):
+class Offloader[Result]:
     """Runs one kind of job serially on its own thread, or inline if the job is known to be short."""
 
     def __init__(self, thread_name: str) -> None:

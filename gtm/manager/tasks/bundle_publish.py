@@ -67,7 +67,7 @@ async def _put(store: Store, follower: Follower, trust_domain: str, bundle_text:
         await store.commit(
             [Compare(key, follower.world.revisions.get(key, 0))], [Put(key, bundle_text.encode())]
         )
-    except (StaleWrite, StoreUnavailable):
+    except StaleWrite, StoreUnavailable:
         return False  # another manager won, or etcd is down; the next check finds out
     except RecordError as error:
         _log.error("own_bundle_refused", trust_domain=trust_domain, reason=str(error))

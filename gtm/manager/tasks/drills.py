@@ -44,7 +44,7 @@ async def clean_up_drills(manager: Manager) -> None:
         if manager.connected and manager.ready:
             try:
                 removed = await repository.remove_expired()
-            except (StoreUnavailable, StaleWrite):
+            except StoreUnavailable, StaleWrite:
                 removed = ()  # the next pass retries, here or on another manager
             if removed:
                 _log.info("drill_overrides_ended", overrides=removed)

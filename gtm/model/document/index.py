@@ -6,26 +6,23 @@ The index only narrows the candidates. Each kind's own predicate makes the final
 
 from collections import Counter
 from collections.abc import Callable, Hashable, Iterable, Mapping, Sequence
-from typing import Generic, TypeVar
 
 from gtm.model.ids import DocumentKey
 
-IndexSubject = TypeVar("IndexSubject")
-Item = TypeVar("Item")
 IndexKeys = Sequence[Hashable]
 """The lookup keys of a service, such as hosts and labels."""
 Rank = tuple[int, DocumentKey] | tuple[int]
 """The sort key of an item. Age and resource key stay stable when other items are added or removed."""
-Ranked = Mapping[Rank, Item] | Iterable[Item]
+type Ranked[Item] = Mapping[Rank, Item] | Iterable[Item]
 """Items keyed by rank, or an iterable that is already in order."""
 
 
-def key_by_rank(items: Ranked[Item]) -> Mapping[Rank, Item]:
+def key_by_rank[Item](items: Ranked[Item]) -> Mapping[Rank, Item]:
     """Return the items keyed by rank."""
     return items if isinstance(items, Mapping) else {(number,): item for number, item in enumerate(items)}
 
 
-def sort_by_rank(items: Mapping[Rank, Item]) -> list[Item]:
+def sort_by_rank[Item](items: Mapping[Rank, Item]) -> list[Item]:
     """Return the items sorted by rank."""
     return [items[rank] for rank in sorted(items)]
 
@@ -34,7 +31,7 @@ class TrackedTables:
     """A class with no state but its attributes, so gtm.policy.incremental.memo can track dict reads."""
 
 
-class Index(TrackedTables, Generic[IndexSubject, Item]):
+class Index[IndexSubject, Item](TrackedTables):
     """Indexes items by the keys that they require of a subject.
 
     `alternative_key_sets` gives each item's alternative, non-empty key sets, as a function or by rank.

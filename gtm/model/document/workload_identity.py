@@ -29,7 +29,7 @@ class MeshPart(Part):
             raise ValueError("must hold only certificates; remove the key or other PEM block")
         try:
             x509.load_pem_x509_certificates(text.encode())
-        except (ValueError, x509.InvalidVersion):
+        except ValueError, x509.InvalidVersion:
             raise ValueError("is not a list of PEM certificates") from None
         return text
 

@@ -36,7 +36,7 @@ def _parse_dotted_v4_prefix(text: str) -> ParsedIpPrefix | None:
     try:
         a, b, c, d = address.split(".")
         return 32, _BYTES[a] << 24 | _BYTES[b] << 16 | _BYTES[c] << 8 | _BYTES[d], _BYTES[length]
-    except (KeyError, ValueError):
+    except KeyError, ValueError:
         return None
 
 

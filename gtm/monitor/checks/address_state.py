@@ -16,7 +16,6 @@ from collections.abc import Hashable
 from dataclasses import dataclass, field
 from enum import IntEnum
 from functools import cache
-from typing import Generic, TypeVar
 
 from gtm.health.hysteresis import ProbeState, ProbeTable, RiseFallThresholds, confirm
 from gtm.model.document.health_check import HealthCheck
@@ -28,8 +27,6 @@ _MAX_EXTRA_CHECKS = 2
 """An address waits at most this many checks beyond `fall`, to see whether the others fail too."""
 _NEVER = float("-inf")
 
-Key = TypeVar("Key", bound=Hashable)
-
 
 class Grade(IntEnum):
     FAILED = -1
@@ -39,12 +36,12 @@ class Grade(IntEnum):
 
 
 @dataclass(slots=True, eq=False)
-class CheckedAddress(Generic[Key]):
+class CheckedAddress[Key: Hashable]:
     """One check of one address: its key in the table, and the facts that explain its row."""
 
     row: tuple[str, Key]
     check: HealthCheck
-    group: "dict[CheckedAddress[Key], None]"
+    group: dict[CheckedAddress[Key], None]
     """The addresses that fail and recover with this one, including itself."""
     connect_streak: ConnectStreak = field(default_factory=ConnectStreak)
     has_old_pass: bool = False
@@ -64,7 +61,7 @@ def _thresholds(rise: int, fall: int) -> RiseFallThresholds:
     return RiseFallThresholds(rise=rise, fall=fall)
 
 
-class TargetHealth(Generic[Key]):
+class TargetHealth[Key: Hashable]:
     """With `first_failure_counts`, an undecided address is unhealthy from its first failure to a pass."""
 
     def __init__(self, *, first_failure_counts: bool) -> None:
@@ -200,10 +197,10 @@ class TargetHealth(Generic[Key]):
         return recovering
 
 
-def _shared_failures(address: CheckedAddress[Key]) -> int:
+def _shared_failures[Key: Hashable](address: CheckedAddress[Key]) -> int:
     """An address that this process cannot check takes none, because no pass could bring it back."""
     return 0 if address.local_error else address.connect_streak.count
 
 
-def _others(address: CheckedAddress[Key]) -> list[CheckedAddress[Key]]:
+def _others[Key: Hashable](address: CheckedAddress[Key]) -> list[CheckedAddress[Key]]:
     return [other for other in address.group if other is not address and not other.local_error]

@@ -184,7 +184,7 @@ class AddressChecker:
             may_be_rejected = self._check.protocol == "TCP" and not self._check.send_bytes
             try:
                 await self._exchange(connection, request_headers)
-            except (CheckFailedError, ConnectionError):
+            except CheckFailedError, ConnectionError:
                 may_be_rejected = True
                 raise
             finally:
@@ -202,7 +202,7 @@ class AddressChecker:
         self._connecting = connection, loop.time()
         try:
             await connection.connect()
-        except (ConnectionResetError, BrokenPipeError):  # the server accepted the connection first
+        except ConnectionResetError, BrokenPipeError:  # the server accepted the connection first
             self._on_connection(loop.time())
             raise
         self._connecting = None
@@ -291,7 +291,7 @@ class AddressChecker:
                 await self._connect(connection)
                 try:
                     await self._handshake(self._tls, connection, offer, is_busy=is_busy)
-                except (ssl.SSLError, ConnectionError):
+                except ssl.SSLError, ConnectionError:
                     if offer is offers[-1]:
                         raise
                     continue

@@ -131,7 +131,7 @@ class Connection:
                 return tls.read(_READ_BYTES)
             except ssl.SSLWantReadError:
                 pass
-            except (ssl.SSLEOFError, ssl.SSLZeroReturnError):
+            except ssl.SSLEOFError, ssl.SSLZeroReturnError:
                 return b""
             except ssl.SSLError as error:  # In TLS 1.3, a server rejects a client after the handshake.
                 _raise_if_certificate_required(tls, error)

@@ -91,7 +91,7 @@ class HealthCall:
                 if not _is_graceful_goaway(frame) and self._process_frame(frame):
                     self._require_serving()
                     return True
-        except (h2.exceptions.H2Error, WireError):
+        except h2.exceptions.H2Error, WireError:
             raise CheckFailedError(_NOT_GRPC) from None
         if len(self._received) > _MAX_RESPONSE_BYTES:
             raise CheckFailedError(_NOT_GRPC)

@@ -22,7 +22,7 @@ from collections.abc import Callable, Hashable
 from dataclasses import dataclass, field
 from functools import partial
 from random import SystemRandom
-from typing import Generic, Literal, NamedTuple, TypeVar
+from typing import Literal, NamedTuple
 
 from gtm.model.vote import LateChecks
 from gtm.monitor.checks.checker import AddressChecker, HttpResult, SharedCheckResources, request_identity
@@ -48,7 +48,6 @@ _GAP_SHARE = 0.75
 """The gaps of an address fill at most this share of the time, so that waiting checks catch up."""
 _TIMER_RESOLUTION_S = 0.001
 
-Subscriber = TypeVar("Subscriber", bound=Hashable)
 CheckOutcomeLabel = Literal["passed", "failed", "local_error"]
 
 
@@ -73,14 +72,14 @@ class CheckRun(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class _Server(ConnectHistory["_Queue[Subscriber]"], Generic[Subscriber]):
+class _Server[Subscriber: Hashable](ConnectHistory["_Queue[Subscriber]"]):
     """An address and port. Its `streaks` are its queues."""
 
     handshakes: HandshakeWindow = field(default_factory=HandshakeWindow)
     passed_at: float = -math.inf
-    first_checks: "set[SharedCheck[Subscriber]]" = field(default_factory=set)
+    first_checks: set[SharedCheck[Subscriber]] = field(default_factory=set)
     """The checks that have yet to end for the first time."""
-    withheld: "dict[SharedCheck[Subscriber], CheckRun]" = field(default_factory=dict)
+    withheld: dict[SharedCheck[Subscriber], CheckRun] = field(default_factory=dict)
     """The first bad responses, until `first_checks` is empty."""
 
 
@@ -92,35 +91,35 @@ class _SingleTurn(NamedTuple):
 
 
 @dataclass(slots=True, eq=False)
-class _Queue(ConnectStreak, Generic[Subscriber]):
+class _Queue[Subscriber: Hashable](ConnectStreak):
     """The checks of a server with one interval and timeout. They share their failures to connect."""
 
     server: _Server[Subscriber]
-    due: "deque[SharedCheck[Subscriber]]" = field(default_factory=deque)
+    due: deque[SharedCheck[Subscriber]] = field(default_factory=deque)
     subscribers: dict[Subscriber, None] = field(default_factory=dict)
-    about_to_fail: "set[SharedCheck[Subscriber]]" = field(default_factory=set)
+    about_to_fail: set[SharedCheck[Subscriber]] = field(default_factory=set)
 
 
 @dataclass(slots=True, eq=False)
-class _Rota(Generic[Subscriber]):
+class _Rota[Subscriber: Hashable]:
     """The checks of one address with one interval. Their starts divide the interval into equal parts."""
 
     interval_s: float
-    checks: "list[SharedCheck[Subscriber]]" = field(default_factory=list)
+    checks: list[SharedCheck[Subscriber]] = field(default_factory=list)
     phase: float | None = None
     first_checks_end_at: float = -math.inf
     """No later check starts before this."""
     calm_at: float = -math.inf
     """When a rate limit has room again after the latest first checks."""
 
-    def next_start(self, check: "SharedCheck[Subscriber]", earliest: float) -> float:
+    def next_start(self, check: SharedCheck[Subscriber], earliest: float) -> float:
         offset_s = ((self.phase or 0.0) + check.position / len(self.checks)) * self.interval_s
         earliest = max(earliest, self.first_checks_end_at)
         return earliest + (offset_s - earliest) % self.interval_s
 
 
 @dataclass(slots=True, eq=False)
-class _Address(Generic[Subscriber]):
+class _Address[Subscriber: Hashable]:
     """The rotas of one address, by interval."""
 
     rotas: dict[float, _Rota[Subscriber]] = field(default_factory=dict)
@@ -137,7 +136,7 @@ class _Address(Generic[Subscriber]):
 
 
 @dataclass(slots=True, eq=False)
-class SharedCheck(Generic[Subscriber]):
+class SharedCheck[Subscriber: Hashable]:
     """One request to an address, and the subscribers to its results."""
 
     identity: Hashable
@@ -151,7 +150,7 @@ class SharedCheck(Generic[Subscriber]):
     place_at: float = 0.0
     """The start that the rota has assigned. `due_at` may be later."""
     ended_at: float = -math.inf
-    task: "asyncio.Task[None] | None" = None
+    task: asyncio.Task[None] | None = None
     subscribers: dict[Subscriber, None] = field(default_factory=dict)
     last_run: CheckRun | None = None
     decides_at_once: bool = False
@@ -165,7 +164,7 @@ class SharedCheck(Generic[Subscriber]):
         return self.queue.server.passed_at > self.ended_at - self.rota.interval_s
 
 
-class CheckRunner(Generic[Subscriber]):
+class CheckRunner[Subscriber: Hashable]:
     """Runs checks as tasks of `group` while they have subscribers, and passes each outcome to `on_run`.
 
     `on_run` returns whether the check is about to fail.
@@ -424,7 +423,7 @@ class CheckRunner(Generic[Subscriber]):
         return self._on_run(check, run)
 
 
-def _set_next_start(
+def _set_next_start[Subscriber: Hashable](
     check: SharedCheck[Subscriber], run: CheckRun, started_at: float, *, is_about_to_fail: bool
 ) -> None:
     interval_s = check.rota.interval_s
@@ -440,6 +439,6 @@ def _set_next_start(
         check.due_at = max(check.due_at, started_at + interval_s)
 
 
-def _batch_time(check: SharedCheck[Subscriber]) -> float:
+def _batch_time[Subscriber: Hashable](check: SharedCheck[Subscriber]) -> float:
     batch_s = min(check.target.check.interval, 10.0) / _BATCHES_PER_INTERVAL
     return check.due_at // batch_s * batch_s

@@ -6,13 +6,13 @@ from collections.abc import Callable, Hashable, Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 from types import TracebackType
-from typing import Generic, Self
+from typing import Self
 
 import structlog
 
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.vote import UNRESOLVED, LateChecks
-from gtm.monitor.checks.address_state import CheckedAddress, Grade, Key, TargetHealth
+from gtm.monitor.checks.address_state import CheckedAddress, Grade, TargetHealth
 from gtm.monitor.checks.checker import USER_AGENT, SharedCheckResources, timeout_reason
 from gtm.monitor.checks.resolver import BlockingHostLookup, HostResolution, Resolver
 from gtm.monitor.checks.runner import CheckOutcomeLabel, CheckRun, CheckRunner, SharedCheck
@@ -30,7 +30,7 @@ _MAX_EXTRA_WAIT_S = 12.0
 
 
 @dataclass(slots=True)
-class _Target(Generic[Key]):
+class _Target[Key: Hashable]:
     spec: CheckTarget
     addresses: dict[str, CheckedAddress[Key]] = field(default_factory=dict)
     results: dict[str, AddressHealth] = field(default_factory=dict)
@@ -38,13 +38,13 @@ class _Target(Generic[Key]):
 
 
 @dataclass(slots=True)
-class _WatchedHost(Generic[Key]):
-    resolve_task: "asyncio.Task[None]"
+class _WatchedHost[Key: Hashable]:
+    resolve_task: asyncio.Task[None]
     target_keys: set[Key] = field(default_factory=set)
     resolution: HostResolution | None = None
 
 
-class CheckScheduler(Generic[Key]):
+class CheckScheduler[Key: Hashable]:
     """Checks every address of every target. Use it as an async context manager.
 
     It calls `on_change(key)` on the event loop as soon as `results(key)` changes, but never from `update`.

@@ -51,7 +51,7 @@ def _dates_if_usable(pair: KeyPair) -> CertificateDates | None:
     try:
         chain = parse_chain(pem_certificates(pair.chain), is_verified=False)
         pair.load_into(ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT))
-    except (ValueError, ssl.SSLError):
+    except ValueError, ssl.SSLError:
         return None
     except OSError as error:
         raise LocalCheckError(f"cannot load the client certificate: {error.strerror}") from None

@@ -7,7 +7,7 @@ settings would therefore have failed n times in a row, had it run at those momen
 """
 
 from dataclasses import dataclass, field
-from typing import Generic, NamedTuple, TypeVar
+from typing import NamedTuple
 
 from gtm.model.ids import MonotonicTime
 
@@ -29,11 +29,8 @@ class ConnectStreak:
     last_started_at: MonotonicTime = float("-inf")
 
 
-Streak = TypeVar("Streak", bound=ConnectStreak)
-
-
 @dataclass(slots=True, eq=False)
-class ConnectHistory(Generic[Streak]):
+class ConnectHistory[Streak: ConnectStreak]:
     """The streaks of one address and port, by interval and timeout."""
 
     streaks: dict[tuple[float, float], Streak] = field(default_factory=dict)

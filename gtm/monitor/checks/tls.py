@@ -3,7 +3,6 @@
 
 import math
 import ssl
-import sys
 import time
 from collections.abc import Callable
 from enum import IntEnum
@@ -19,8 +18,6 @@ from gtm.monitor.checks.tls_chain import ServerChain, peer_chain
 
 MAX_SESSION_AGE_S = 120.0
 """How long a resumed session can hide a replaced certificate."""
-RESUMES_SESSIONS = sys.version_info >= (3, 12, 8) and sys.version_info[:3] != (3, 13, 0)
-"""Other versions of CPython leak each session: https://github.com/python/cpython/issues/116810."""
 _RETRY_CHEAPER_OFFER_S = 600.0
 _EXPIRED = 10
 _VERIFY_FAILURES = {
@@ -107,7 +104,7 @@ class TlsClient:
             self._session = saved_session
             return
         self._inspect(peer_chain(tls))
-        self._unsaved = tls if is_handshake_rate_high and RESUMES_SESSIONS else None
+        self._unsaved = tls if is_handshake_rate_high else None
 
     def _is_fresh(self) -> bool:
         """Return whether a check may still rely on the certificate of the last full handshake."""

@@ -85,12 +85,7 @@ def peer_chain(tls: ssl.SSLSocket | ssl.SSLObject) -> ServerChain | None:
 
 def peer_certificates(tls: ssl.SSLSocket | ssl.SSLObject, *, is_verified: bool) -> list[bytes]:
     """Return the DER certificates that the server has sent, even if the handshake then failed."""
-    method = "get_verified_chain" if is_verified else "get_unverified_chain"
-    if hasattr(tls, method):
-        return list(getattr(tls, method)())
-    # Before Python 3.13, only the wrapped object has these methods.
-    chain = getattr(vars(tls)["_sslobj"], method)() or ()
-    return [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in chain]
+    return tls.get_verified_chain() if is_verified else tls.get_unverified_chain()
 
 
 @lru_cache(maxsize=1024)

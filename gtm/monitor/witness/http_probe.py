@@ -101,7 +101,7 @@ class PublicProbe:
         if tries_p256:
             try:
                 return await self._probe_once(unverified_context(TlsVersionAndCurveOffer.P256))
-            except (ssl.SSLError, ConnectionResetError):
+            except ssl.SSLError, ConnectionResetError:
                 pass  # the curve is the cause only if the default offer succeeds
         try:
             elapsed_s = await self._probe_once(unverified_context(TlsVersionAndCurveOffer.SYSTEM_DEFAULT))

@@ -71,12 +71,12 @@ class WitnessLoop:
         witness_name: str,
         witness_site: str,
         store: Store,
-        identity: "IdentityFiles | None",
+        identity: IdentityFiles | None,
         get_world: Callable[[], World],
         settings: WitnessTiming,
         registry: CollectorRegistry,
         process_roles: tuple[str, ...] = (),
-        identities_to_monitor: "tuple[IdentityFiles, ...]" = (),
+        identities_to_monitor: tuple[IdentityFiles, ...] = (),
         check_settings: CheckSettings | None = None,
     ) -> None:
         self._name = witness_name
@@ -198,7 +198,7 @@ class WitnessLoop:
         world = self._get_world()
         inputs = (world.documents, world.profiles, world.trust, world.bundles, world.cluster_ledgers)
         if len(inputs) != len(self._cached_targets[0]) or any(
-            map(operator.is_not, inputs, self._cached_targets[0])
+            map(operator.is_not, inputs, self._cached_targets[0], strict=False)
         ):
             registration = world.witnesses().get(self._name)
             site = registration.site if registration else self._site

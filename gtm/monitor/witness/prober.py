@@ -55,7 +55,7 @@ class Prober:
 
     def __init__(
         self,
-        identity: "IdentityFiles | None",
+        identity: IdentityFiles | None,
         timeout_s: float,
         take_turn: TakeTurn | None = None,
         *,
@@ -133,7 +133,7 @@ class Prober:
             probe.on_chain = lambda chain: self.certificates.record(target, chain, place, "")
         return probe
 
-    def _required_identity(self) -> "IdentityFiles":
+    def _required_identity(self) -> IdentityFiles:
         if self._identity is None:
             raise WireError("this process has no identity for mutual TLS")
         return self._identity

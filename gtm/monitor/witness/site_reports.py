@@ -24,11 +24,11 @@ class SentReport(msgspec.Struct, frozen=True, kw_only=True):
     sequence: int
     records: dict[StoreKey, msgspec.Raw]
 
-    def follows(self, other: "SentReport") -> bool:
+    def follows(self, other: SentReport) -> bool:
         """Return False if the same process sent `other` later, so that this one was delayed."""
         return self.instance != other.instance or self.sequence >= other.sequence
 
-    def has_records_of(self, other: "SentReport") -> bool:
+    def has_records_of(self, other: SentReport) -> bool:
         return self.records == other.records
 
 

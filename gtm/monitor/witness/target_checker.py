@@ -232,7 +232,9 @@ class TargetChecker:
     def is_up_to_date(self) -> bool:
         """Whether the checks were selected from the current state."""
         inputs = self._inputs
-        return inputs is not None and all(map(operator.is_, _inputs_of(self._get_world()), inputs))
+        return inputs is not None and all(
+            map(operator.is_, _inputs_of(self._get_world()), inputs, strict=False)
+        )
 
     def pending_targets(self) -> set[str]:
         """Return the targets whose first check for some service is still running."""
@@ -292,7 +294,7 @@ class TargetChecker:
         """Return whether the set of checks may have changed. Endpoint counts do not affect it."""
         before = self._inputs
         inputs = _inputs_of(world)
-        if before and all(map(operator.is_, inputs, before)):
+        if before and all(map(operator.is_, inputs, before, strict=False)):
             return False
         world = self._with_host_services(world)
         if before is None or world.documents is not before.documents:
@@ -371,7 +373,7 @@ class TargetChecker:
         }
         for service, resource in services.items():
             inputs = self._inputs_by_service[service] = resource, world.services.get(service), world.profiles
-            if service not in before or any(map(operator.is_not, inputs, before[service])):
+            if service not in before or any(map(operator.is_not, inputs, before[service], strict=False)):
                 changed[service] = {}
                 for check in service_checks(world, resource):
                     changed[service].setdefault(check.target_key, {})[check.name] = check

@@ -98,7 +98,7 @@ def build_cost_matrix(
             continue
         else:
             old_costs = map(old.cost_rows[old_row].__getitem__, old_columns)
-            costs = array("q", map(add, old_costs, tie_break_changes))
+            costs = array("q", map(add, old_costs, tie_break_changes, strict=False))
             crossings = array("b", map(old.region_crossing_rows[old_row].__getitem__, old_columns))
             clusters_to_compute = new_clusters
         for name in clusters_to_compute:

@@ -101,7 +101,7 @@ def _denies_nobody(config: Mapping[str, object]) -> bool:
     return is_disabled or (type_name == "RBACPerRoute" and not fields)
 
 
-def parse_patch_value(patch: ConfigPatchPart) -> tuple["Message | None", list[FieldError]]:
+def parse_patch_value(patch: ConfigPatchPart) -> tuple[Message | None, list[FieldError]]:
     """Return a patch's message (None if it has none) and its errors, with paths relative to `patch.value`."""
     # Only EnvoyFilters need protobuf, which is slow to import.
     from gtm.policy.envoy_filter.parse import parse_envoy_message

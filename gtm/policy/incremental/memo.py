@@ -8,7 +8,7 @@ the keys that the function looked up.
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from itertools import compress, count, repeat
 from operator import is_, is_not
-from typing import NamedTuple, TypeVar, TypeVarTuple, cast
+from typing import NamedTuple, TypeVarTuple, cast
 
 from gtm.model.document_base import Part
 from gtm.policy.incremental.tracking import (
@@ -18,10 +18,6 @@ from gtm.policy.incremental.tracking import (
     track_lookups,
 )
 
-Result = TypeVar("Result")
-Key = TypeVar("Key", bound=Hashable)
-GroupKeyT = TypeVar("GroupKeyT", bound=Hashable)
-Item = TypeVar("Item")
 FunctionArguments = TypeVarTuple("FunctionArguments")
 _LastCallByFunctionAndName = dict[tuple[object, Hashable], tuple[tuple[object, ...], object]]
 _ABSENT = object()
@@ -46,12 +42,12 @@ class Memo:
         ] = {}
         """Changed keys by the ids of two tables. Each entry holds both tables so that the ids stay unique."""
 
-    def next_generation(self) -> "Memo":
+    def next_generation(self) -> Memo:
         """Return the memo for the next translation."""
         return Memo(self._calls)
 
-    def call_nested(
-        self, function: Callable[["Memo", *FunctionArguments], Result], *arguments: *FunctionArguments
+    def call_nested[Result](
+        self, function: Callable[[Memo, *FunctionArguments], Result], *arguments: *FunctionArguments
     ) -> Result:
         """Like `call`, but pass the function its own memo, which is kept even while the result is cached."""
         cached = self._previous_calls.get((function, None))
@@ -61,7 +57,7 @@ class Memo:
         self._calls[function, None] = arguments, cached[1]
         return cast("tuple[Memo, Result]", cached[1])[1]
 
-    def call(
+    def call[Result](
         self,
         cache_name: Hashable,
         function: Callable[[*FunctionArguments], Result],
@@ -77,7 +73,7 @@ class Memo:
         self._calls[key] = arguments, result
         return result
 
-    def map_items(
+    def map_items[Item, Result, Key: Hashable](
         self,
         function: Callable[[Item, *FunctionArguments], Result | None],
         items: Mapping[Key, Item],
@@ -105,7 +101,7 @@ class Memo:
         self._calls[function, cache_name] = flat_arguments, state
         return cast("Mapping[Key, Result]", state.result_by_item)
 
-    def map_grouped(
+    def map_grouped[Item, GroupKeyT: Hashable, Result, Key: Hashable](
         self,
         function: Callable[[Item, *FunctionArguments], Mapping[GroupKeyT, Result]],
         items: Mapping[Key, Item],
@@ -162,7 +158,9 @@ class Memo:
         if not old:
             return set(new)
         if (id(old), id(new)) not in self._changes:
-            candidates = compress(new, map(is_not, new.values(), map(old.get, new, repeat(_ABSENT))))
+            candidates = compress(
+                new, map(is_not, new.values(), map(old.get, new, repeat(_ABSENT)), strict=False)
+            )
             changed = {key for key in candidates if not _is_same_argument(old.get(key, _ABSENT), new[key])}
             if len(old) + sum(key not in old for key in changed) > len(new):
                 changed |= old.keys() - new.keys()
@@ -221,7 +219,7 @@ def _copy_with_updates(
     return updated if changed else cached_results, changed
 
 
-def _copy(table: Mapping[Key, Item]) -> dict[Key, Item]:
+def _copy[Key: Hashable, Item](table: Mapping[Key, Item]) -> dict[Key, Item]:
     """Copy a table. `copy` is faster than `dict()`, which reinserts every entry after any deletion."""
     return table.copy() if isinstance(table, dict) else dict(table)
 
@@ -233,7 +231,7 @@ def _is_same_argument(left: object, right: object) -> bool:
     if isinstance(left, (tuple, list)) and isinstance(right, (tuple, list)):
         if len(left) != len(right):
             return False
-        return all(map(is_, left, right)) or all(
+        return all(map(is_, left, right, strict=False)) or all(
             left_item is right_item or _is_same_argument(left_item, right_item)
             for left_item, right_item in zip(left, right, strict=True)
         )

@@ -3,7 +3,7 @@
 
 from collections.abc import Hashable, Mapping
 from itertools import repeat
-from typing import TypeVar, cast
+from typing import cast
 
 from gtm.model.document import Document
 from gtm.model.document.index import Rank, sort_by_rank
@@ -12,7 +12,6 @@ from gtm.model.ids import DocumentKey
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 
-DocumentKindT = TypeVar("DocumentKindT", bound=DocumentBase)
 _UNSTORED_REVISION = 1 << 62
 """Greater than any revision, so that resources not yet stored sort last."""
 
@@ -24,17 +23,19 @@ class DocumentsByKind:
         self._world = world
         self._memo = memo or Memo()
 
-    def of(self, *kinds: type[DocumentKindT]) -> list[DocumentKindT]:
+    def of[DocumentKindT: DocumentBase](self, *kinds: type[DocumentKindT]) -> list[DocumentKindT]:
         """Return the resources of the given kinds, oldest first, then by key."""
         return sort_by_rank(self.by_age(*kinds))
 
-    def by_age(self, *kinds: type[DocumentKindT]) -> Mapping[Rank, DocumentKindT]:
+    def by_age[DocumentKindT: DocumentBase](
+        self, *kinds: type[DocumentKindT]
+    ) -> Mapping[Rank, DocumentKindT]:
         """Return the resources of the given kinds, keyed by a rank of age and key."""
         documents = self._world.documents_of(*kinds)
         create_revisions = self._memo.call(kinds, _create_revisions_of, list(documents), self._world.created)
         return cast("Mapping[Rank, DocumentKindT]", self._ranked((kinds, "age"), documents, create_revisions))
 
-    def by_key(self, kind: type[DocumentKindT]) -> Mapping[Rank, DocumentKindT]:
+    def by_key[DocumentKindT: DocumentBase](self, kind: type[DocumentKindT]) -> Mapping[Rank, DocumentKindT]:
         """Return the resources of one kind, keyed by a rank that ignores age."""
         documents = self._world.documents_of(kind)
         return cast("Mapping[Rank, DocumentKindT]", self._ranked(kind, documents, [0] * len(documents)))

@@ -211,7 +211,7 @@ class HostIndex(TrackedTables):
         return self._attach(document, _istio_listeners(document, names))
 
     def _attach(
-        self, document: IstioOrGatewayApiRoute, references: Iterable[tuple[str, "_ListenerSelector"]]
+        self, document: IstioOrGatewayApiRoute, references: Iterable[tuple[str, _ListenerSelector]]
     ) -> list[AttachedListener]:
         namespace = document.metadata.namespace or ""
         parents: dict[str, list[_ListenerSelector]] = {}

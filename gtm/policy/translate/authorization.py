@@ -8,7 +8,6 @@ import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
-from typing import TypeVar
 
 from gtm.model.document import (
     AuthorizationPolicy,
@@ -62,7 +61,6 @@ from gtm.settings.validation_errors import suggest_name
 _SPACE_DELIMITED_CLAIMS = frozenset({"permission", "scope"})
 """Claims with space-delimited values (RFC 8693, section 4.2, and an Istio convention)."""
 IstioSecurityPolicy = AuthorizationPolicy | RequestAuthentication | PeerAuthentication
-SelectingDocumentT = TypeVar("SelectingDocumentT", bound=SelectingDocument)
 SecurityFinding = tuple[IstioSecurityPolicy, str, str, str]
 """Resource, path, message, hint."""
 
@@ -136,7 +134,7 @@ def selects_service(service: GlobalService, document: SelectingDocument) -> bool
     return all(labels.get(key) == value for key, value in selector.match_labels.items())
 
 
-def by_target(
+def by_target[SelectingDocumentT: SelectingDocument](
     documents: Ranked[SelectingDocumentT], index_keys: Mapping[Rank, list[IndexKeys]] | None = None
 ) -> Index[GlobalService, SelectingDocumentT]:
     """Index resources by the services that they select.

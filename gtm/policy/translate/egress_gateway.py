@@ -6,7 +6,6 @@ internal callers directly, and the route that sends callers to the egress gatewa
 """
 
 from collections.abc import Iterable, Sequence
-from typing import TypeVar
 
 from gtm.model.document import Gateway, VirtualService
 from gtm.model.document.istio.http_route import HttpMatchPart, HttpRoutePart
@@ -14,8 +13,6 @@ from gtm.model.document.istio.tcp_route import ConnectionMatchPart, TcpRoutePart
 from gtm.policy.index.gateway_sides import listener_for_labels
 from gtm.policy.index.hosts import MESH
 
-_IstioMatchT = TypeVar("_IstioMatchT", HttpMatchPart, ConnectionMatchPart)
-_IstioRouteT = TypeVar("_IstioRouteT", HttpRoutePart, TcpRoutePart)
 _EGRESS_HOST_MARKER = "egressgateway"
 """The substring that identifies the host of an Istio egress gateway."""
 
@@ -56,14 +53,17 @@ def remove_egress_hop(document: VirtualService, egress_gateways: set[str]) -> Vi
     def to_mesh(gateways: tuple[str, ...]) -> tuple[str, ...]:
         return tuple(dict.fromkeys(MESH if is_egress(name) else name for name in gateways))
 
-    def rewrite_match(match: _IstioMatchT) -> _IstioMatchT:
+    def rewrite_match[IstioMatchT: (HttpMatchPart, ConnectionMatchPart)](match: IstioMatchT) -> IstioMatchT:
         update: dict[str, object] = {"gateways": to_mesh(match.gateways)}
         if match.gateways and all(map(is_egress, match.gateways)):
             # The port belongs to the removed hop.
             update["port"] = None
         return match.model_copy(update=update)
 
-    def rewrite_routes(routes: Sequence[_IstioRouteT], empty_match: _IstioMatchT) -> tuple[_IstioRouteT, ...]:
+    def rewrite_routes[
+        IstioRouteT: (HttpRoutePart, TcpRoutePart),
+        IstioMatchT: (HttpMatchPart, ConnectionMatchPart),
+    ](routes: Sequence[IstioRouteT], empty_match: IstioMatchT) -> tuple[IstioRouteT, ...]:
         return tuple(
             _disable_route(route, empty_match)
             if route.route and all(is_egress_gateway(target.destination.host) for target in route.route)
@@ -79,7 +79,10 @@ def remove_egress_hop(document: VirtualService, egress_gateways: set[str]) -> Vi
     return document.model_copy(update={"spec": spec.model_copy(update=update)})
 
 
-def _disable_route(route: _IstioRouteT, empty_match: _IstioMatchT) -> _IstioRouteT:
+def _disable_route[
+    IstioRouteT: (HttpRoutePart, TcpRoutePart),
+    IstioMatchT: (HttpMatchPart, ConnectionMatchPart),
+](route: IstioRouteT, empty_match: IstioMatchT) -> IstioRouteT:
     """Make a route unmatchable. It stays in the list so that other routes keep their indexes."""
     unmatchable_condition = {"source_namespace": "-"}
     matches = tuple(

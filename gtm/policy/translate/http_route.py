@@ -70,7 +70,7 @@ class RouteListenerScope(NamedTuple):
     called_service_ports: frozenset[int] = frozenset()
     host_breadth: tuple[bool, int] = (False, 0)
 
-    def joined(self, other: "RouteListenerScope") -> "RouteListenerScope":
+    def joined(self, other: RouteListenerScope) -> RouteListenerScope:
         """Return the union of both."""
         has_all_ports = any(
             scope.for_internal_callers and not scope.called_service_ports for scope in (self, other)

@@ -10,7 +10,6 @@ import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import TypeVar
 
 from gtm.model.document import GlobalService
 from gtm.model.document.index import Index, IndexKeys
@@ -42,7 +41,6 @@ from gtm.model.traffic import HeaderOrQueryMatch, TextMatch
 from gtm.policy.translate.rate_limit import path_header_match
 from gtm.policy.translate.virtual_service import translate_string_match
 
-_MixerDocumentT = TypeVar("_MixerDocumentT", bound=MixerDocument)
 ROOT = "istio-system"
 """Rules in this namespace apply to all services. Other rules apply only to their own namespace."""
 _MAX_CLIENT_KEYS = 4
@@ -105,10 +103,10 @@ def _bound_names(binding: QuotaSpecBinding) -> list[IndexKeys]:
     return [[name.partition(".")[0]] for name in names]
 
 
-def _by_name(
-    documents: Iterable[_MixerDocumentT],
-    get_lookup_names: Callable[[_MixerDocumentT], list[str]] = lambda document: [document.metadata.name],
-) -> Index[Iterable[str], _MixerDocumentT]:
+def _by_name[MixerDocumentT: MixerDocument](
+    documents: Iterable[MixerDocumentT],
+    get_lookup_names: Callable[[MixerDocumentT], list[str]] = lambda document: [document.metadata.name],
+) -> Index[Iterable[str], MixerDocumentT]:
     """Index resources by the part of the name before the first dot. Callers check the kind and namespace."""
     return Index(
         documents,

@@ -243,5 +243,5 @@ async def _ask(signer: DialAddress, request: bytes, wait_s: float) -> RenewalRes
         return RenewalResponse(
             error=f"unreachable ({str(error) or 'timed out'}); check gtm-signer.service there"
         )
-    except (ValueError, RecursionError, msgspec.DecodeError):
+    except ValueError, RecursionError, msgspec.DecodeError:
         return RenewalResponse(error="invalid response; check the address, and gtm-signer.service there")

@@ -24,7 +24,7 @@ class DestinationCounts:
     passing: Counter[str] = field(default_factory=Counter)
     dead: frozenset[str] = frozenset()
 
-    def updated(self, before: World, after: World) -> "DestinationCounts":
+    def updated(self, before: World, after: World) -> DestinationCounts:
         """Return the counts of `after`, given that these are the counts of `before`."""
         services = changed_keys(after.service_ledgers, before.service_ledgers)
         services |= changed_keys(after.target_votes, before.target_votes)

@@ -124,7 +124,7 @@ class SourcesWithSameClusters:
         ]
         targets.sort(key=lambda target: (-target.weight, target.cluster))
         others = [name for name in order if name not in shares]
-        return tuple(targets), tuple(map(plain_fallback, others, range(1, len(others) + 1)))
+        return tuple(targets), tuple(map(plain_fallback, others, range(1, len(others) + 1), strict=False))
 
     def _excluded(self, traffic_source: TrafficSource) -> tuple[Exclusion, ...]:
         remote_excluded = self.excluded_by_access[

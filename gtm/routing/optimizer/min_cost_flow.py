@@ -10,7 +10,6 @@ All arithmetic is integer, and every tie has a rule, so all replicas get the sam
 """
 
 from itertools import pairwise, starmap
-from typing import TypeAlias
 
 from gtm.policy.costs.cost_matrix import IntMatrix
 from gtm.routing.flow_instance import FlowSolverInput
@@ -18,7 +17,7 @@ from gtm.runtime.arrays import np
 
 INFINITE = 1 << 60
 """The cost of a forbidden arc, and the capacity of an unlimited one."""
-_Indices: TypeAlias = "IntMatrix | int"
+type _Indices = IntMatrix | int
 
 
 class _Arcs:

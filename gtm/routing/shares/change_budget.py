@@ -107,7 +107,7 @@ def apply_change_budget(
     published = (
         routes
         if fraction >= 1 and not must_wait
-        else tuple(map(_route_at_current_shares, routes, shares_per_route))
+        else tuple(map(_route_at_current_shares, routes, shares_per_route, strict=False))
     )
     if settled_by_source | next_shares == settled.shares:
         return BudgetedRoutes(routes=published)

@@ -113,7 +113,7 @@ def nearest_route(
     return Route(
         source=source,
         targets=single_target(first, Reason.LOCAL if first == caller_cluster else Reason.NEAREST),
-        fallbacks=tuple(map(plain_fallback, names[1:], range(1, len(names)))),
+        fallbacks=tuple(map(plain_fallback, names[1:], range(1, len(names)), strict=False)),
         excluded=tuple([exclusion_of(candidate) for candidate in excluded]),
     )
 
@@ -215,7 +215,9 @@ def shares_by_tier(
         _tier_healthy_percent(members, count, caps)
         for members, count in zip(tier_members, endpoint_counts, strict=True)
     ]
-    loads = distribute_load(healthy, tuple(map(_tier_degraded_percent, tier_members, endpoint_counts)))
+    loads = distribute_load(
+        healthy, tuple(map(_tier_degraded_percent, tier_members, endpoint_counts, strict=False))
+    )
     proportions = {}
     for members, healthy_load, degraded_load in zip(tier_members, *loads, strict=True):
         for name, share in shares_by_weight(
@@ -334,7 +336,7 @@ def _plain_route(
         fallbacks = route_inputs.fallback_chain
     else:
         others = [candidate.cluster for candidate in ordered_candidates if candidate is not target]
-        fallbacks = tuple(map(plain_fallback, others, range(1, len(others) + 1)))
+        fallbacks = tuple(map(plain_fallback, others, range(1, len(others) + 1), strict=False))
     return Route(source=route_inputs.source, targets=_sole_target(explain_share(target)), fallbacks=fallbacks)
 
 

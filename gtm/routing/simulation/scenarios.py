@@ -7,7 +7,6 @@ Nothing is written to the store. `gtm.routing.simulation.impact` evaluates the r
 import dataclasses
 from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import combinations
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -21,9 +20,6 @@ from gtm.model.world import World
 from gtm.routing.compute import PlanCache, ReplanResult, replan
 from gtm.routing.eligibility import DELIBERATE_ABSENCES
 from gtm.store import keys
-
-K = TypeVar("K")
-R = TypeVar("R")
 
 MAX_SETTLE_ROUNDS = 10
 """The maximum number of rounds to reach a fixed point. A ledger write causes only a few further writes."""
@@ -252,7 +248,7 @@ def _without_loads(
     )
 
 
-def _set_or_delete(records: Map[K, R], key: K, record: R | None) -> Map[K, R]:
+def _set_or_delete[K, R](records: Map[K, R], key: K, record: R | None) -> Map[K, R]:
     if record is not None:
         return records.set(key, record)
     return records.delete(key) if key in records else records

@@ -66,7 +66,7 @@ class OwnedDirectory:
             sync_to_disk(descriptor)
 
     @contextmanager
-    def new_subdirectory(self, name: str) -> Iterator["OwnedDirectory"]:
+    def new_subdirectory(self, name: str) -> Iterator[OwnedDirectory]:
         """Create a subdirectory with this directory's owner, which only that owner can write."""
         os.mkdir(name, 0o700, dir_fd=self.descriptor)
         descriptor = os.open(name, _DIRECTORY | os.O_NOFOLLOW, dir_fd=self.descriptor)

@@ -118,7 +118,7 @@ class FileWatcher:
         return True
 
 
-def _lost_its_ending(previous_content: AnyStr, current_content: AnyStr) -> bool:
+def _lost_its_ending[AnyStr: (bytes, str)](previous_content: AnyStr, current_content: AnyStr) -> bool:
     """Return False if `current_content` only adds lines to `previous_content`, or ends in the same way."""
     old_lines, new_lines = previous_content.splitlines(), current_content.splitlines()
     remaining = iter(new_lines)

@@ -14,6 +14,6 @@ def web_pki_context(ca_file: Path | str | None = None) -> ssl.SSLContext:
             context = ssl.create_default_context(cafile=copy)
     else:
         context = ssl.create_default_context()
-    # Python 3.13 adds this flag, which rejects the many private CAs that lack a key usage or key identifier.
+    # Python sets this flag, which rejects the many private CAs that lack a key usage or key identifier.
     context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     return context

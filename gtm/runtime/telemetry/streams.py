@@ -24,7 +24,7 @@ _MAX_QUEUED_BYTES = 4 << 20
 _FLUSH_AT_EXIT_S = 2.0
 """Applies twice: after the main thread, and after the other threads."""
 
-_writers: list["QueuedWriter"] = []
+_writers: list[QueuedWriter] = []
 
 
 class _ChildOutput:

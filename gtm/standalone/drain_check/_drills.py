@@ -127,7 +127,7 @@ class DrillNameServerCheck:
             with socket.socket(family, socket.SOCK_DGRAM) as route:
                 route.connect(endpoint)
                 sources = [route.getsockname()[0], *public_hosts]
-        except (ConfigError, OSError, dnslib.DNSError):
+        except ConfigError, OSError, dnslib.DNSError:
             return False
         return any(
             check_cookie(bytes(entry.data), ip_address(source).packed, time.time(), own_secrets).is_valid

@@ -99,7 +99,7 @@ async def resolve(name: str) -> set[str]:
     """Return a name's addresses from the system's resolver, or none if the lookup fails."""
     try:
         found = await asyncio.get_running_loop().getaddrinfo(name, None, type=socket.SOCK_DGRAM)
-    except (OSError, UnicodeError):
+    except OSError, UnicodeError:
         return set()
     return {str(address[0]) for *_, address in found}
 

@@ -1,8 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Turns the peers' shared secret into mutual TLS 1.3.
 
-Python 3.11 has no pre-shared keys for TLS. So every node derives the same Ed25519 key from the secret,
-presents its self-signed certificate, and trusts only that certificate.
+Every node derives the same Ed25519 key from the secret, presents its self-signed certificate, and trusts only
+that certificate.
 """
 
 import datetime as dt

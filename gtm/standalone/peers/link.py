@@ -13,7 +13,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from ipaddress import ip_address
-from typing import Generic, TypeVar
 
 import aiohttp
 import msgspec
@@ -27,8 +26,6 @@ from gtm.standalone.listeners import Listeners
 from gtm.standalone.peers._listener import listening
 from gtm.standalone.peers._tls import read_secret, tls_contexts
 
-T = TypeVar("T")
-T_co = TypeVar("T_co", covariant=True)
 _MAX_REQUEST_BYTES = 4 << 20
 _UPGRADE = "runs a release of gtm that does not understand this request; upgrade both nodes"
 
@@ -38,7 +35,7 @@ class Empty(msgspec.Struct):
 
 
 @dataclass(frozen=True, slots=True)
-class PeerReply(Generic[T_co]):
+class PeerReply[T_co]:
     """One peer's reply to a call, or the reason why there is none."""
 
     address: str
@@ -83,7 +80,7 @@ class PeerLink:
         """The listed addresses, except those known to be this node's."""
         return tuple(str(address) for address in self._listed if address not in self._own)
 
-    def offer(self, call: str, request_type: type[T], handler: Callable[[T], Awaitable[object]]) -> None:
+    def offer[T](self, call: str, request_type: type[T], handler: Callable[[T], Awaitable[object]]) -> None:
         """Serve `call`. If `handler` raises GtmError, the caller gets its message as a rejection."""
         self._handlers[call] = lambda body: handler(msgspec.json.decode(body, type=request_type))
 
@@ -107,7 +104,7 @@ class PeerLink:
                 await stack.enter_async_context(listening(listener, self._server_context, server))
             yield
 
-    async def call(
+    async def call[T](
         self,
         call: str,
         request: object,
@@ -132,7 +129,7 @@ class PeerLink:
             )
         return [reply for reply in replies if reply.address not in self._own]
 
-    async def _call_one(
+    async def _call_one[T](
         self,
         session: aiohttp.ClientSession,
         address: str,
@@ -171,7 +168,7 @@ class PeerLink:
             with log_and_suppress("peer_call_failed", path=request.path) as outcome:
                 try:
                     envelope.value = msgspec.Raw(msgspec.json.encode(await self._handle(request)))
-                except (_UnknownCall, msgspec.DecodeError):
+                except _UnknownCall, msgspec.DecodeError:
                     envelope.rejection = _UPGRADE
                 except GtmError as error:
                     envelope.rejection = f"rejected it: {'; '.join(str(error).splitlines())}"

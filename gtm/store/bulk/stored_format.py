@@ -8,7 +8,6 @@ import hashlib
 import zlib
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 import msgspec
 
@@ -63,7 +62,6 @@ BATCH_OPERATIONS = 120
 
 _POINTER_START = b'{"storedInChunksNeedsNewerGtm":'
 
-_Record = TypeVar("_Record")
 StoreKeyWrite = tuple[str, bytes | None]
 """A key and its new value. None deletes the key."""
 
@@ -199,11 +197,11 @@ def size_of(writes: Iterable[StoreKeyWrite]) -> int:
     return sum(len(key) + len(value or b"") for key, value in writes)
 
 
-def read_json(stored_value: bytes, record_type: type[_Record]) -> _Record | None:
+def read_json[Record](stored_value: bytes, record_type: type[Record]) -> Record | None:
     """Decode a small record. Returns None if it is damaged."""
     try:
         return msgspec.json.decode(stored_value, type=record_type)
-    except (msgspec.DecodeError, UnicodeDecodeError):
+    except msgspec.DecodeError, UnicodeDecodeError:
         return None
 
 
@@ -247,7 +245,7 @@ def _pack_and_compress(value: object) -> bytes:
     return zlib.compress(msgspec.msgpack.encode(value), 3)
 
 
-def _decompress_and_unpack(data: bytes, record_type: type[_Record]) -> _Record:
+def _decompress_and_unpack[Record](data: bytes, record_type: type[Record]) -> Record:
     try:
         return msgspec.msgpack.decode(_decompress(data), type=record_type)
     except msgspec.DecodeError as error:

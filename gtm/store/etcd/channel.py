@@ -399,7 +399,7 @@ class EtcdChannelPool:
             self.history.observe(response.header, position_before)
         return response
 
-    def _raise_unless_retryable(self, error: "AttemptFailed", is_idempotent: bool) -> None:
+    def _raise_unless_retryable(self, error: AttemptFailed, is_idempotent: bool) -> None:
         """Raise the caller's error for a failure that another endpoint cannot fix."""
         match error.error_class:
             case EtcdErrorClass.UNCERTAIN if not is_idempotent:

@@ -62,5 +62,5 @@ async def _is_served(peer_url: str, options: EtcdClientConfig) -> bool:
             session.get(f"{peer_url}/version", ssl=context, allow_redirects=False) as response,
         ):
             return response.status == 200
-    except (aiohttp.ClientError, OSError):
+    except aiohttp.ClientError, OSError:
         return False

@@ -94,7 +94,7 @@ class MemberMonitor:
         probe = _Probe(self._pool.options.endpoints[index])
         try:
             await self._list_members(index, probe)
-        except (StoreUnavailable, grpc.aio.AioRpcError, grpc.aio.UsageError):
+        except StoreUnavailable, grpc.aio.AioRpcError, grpc.aio.UsageError:
             pass  # `probe` has what was learned before the failure
         except asyncio.CancelledError:
             if cancelled_from_outside():

@@ -136,7 +136,7 @@ async def bootstrap_etcd(
     return BootstrapResult(tuple(changes))
 
 
-async def _wait_for_roles(auth: "_AuthClient", timeout_s: float) -> set[str]:
+async def _wait_for_roles(auth: _AuthClient, timeout_s: float) -> set[str]:
     """Return the existing roles once etcd has a leader. A new cluster's members start at different times."""
 
     async def attempt() -> set[str]:
@@ -171,7 +171,7 @@ def _users_of(cluster: str, names: Iterable[str]) -> list[AgentUser]:
     return sorted(user for user in map(AgentUser.from_name, names) if user and user.cluster == cluster)
 
 
-async def _delete_users(auth: "_AuthClient", users: Iterable[AgentUser], kept_role: str = "") -> list[str]:
+async def _delete_users(auth: _AuthClient, users: Iterable[AgentUser], kept_role: str = "") -> list[str]:
     changes = []
     for name in (user.name for user in users):
         if await auth.call("UserDelete", name=name, tolerated_error="not found"):
@@ -187,7 +187,7 @@ def _prefix_grant(prefix: str, access: EtcdPermissionType) -> EtcdGrant:
 
 
 async def _reconcile_role(
-    auth: "_AuthClient", name: str, desired_grants: frozenset[EtcdGrant], role_exists: bool
+    auth: _AuthClient, name: str, desired_grants: frozenset[EtcdGrant], role_exists: bool
 ) -> list[str]:
     changes = []
     if not role_exists:
@@ -209,7 +209,7 @@ async def _reconcile_role(
     return changes
 
 
-async def _reconcile_user(auth: "_AuthClient", name: str, existing_users: set[str]) -> list[str]:
+async def _reconcile_user(auth: _AuthClient, name: str, existing_users: set[str]) -> list[str]:
     changes = []
     if name not in existing_users:
         await auth.call("UserAdd", name=name, tolerated_error="already exists")

@@ -99,7 +99,7 @@ class EtcdStore:
 
     async def follow(
         self, prefix: str = "", after_revision: int | None = None, *, skip_prefixes: Sequence[str] = ()
-    ) -> AsyncGenerator[Listing | RevisionBatch, None]:
+    ) -> AsyncGenerator[Listing | RevisionBatch]:
         last_revision = after_revision
         history_number = self._history.position.history_number
         regressed = False

@@ -106,7 +106,7 @@ class UsageReader:
                 session.get(url, ssl=self._tls_context(), allow_redirects=False) as response,
             ):
                 return {name: int(float(value)) for name, value in _METRIC.findall(await response.text())}
-        except (aiohttp.ClientError, OSError, ValueError):
+        except aiohttp.ClientError, OSError, ValueError:
             return {}
 
     def _tls_context(self) -> ssl.SSLContext | bool:

@@ -49,7 +49,7 @@ async def watch(
     strip_prefix_length: int,
     response_timeout_s: float = ATTEMPT_TIMEOUT_S,
     verify_member: Callable[[int, etcdrpc.ResponseHeader | None], Awaitable[None]] | None = None,
-) -> AsyncGenerator[RevisionBatch, None]:
+) -> AsyncGenerator[RevisionBatch]:
     """Yield a batch per revision from `start_revision` on, with `strip_prefix_length` characters removed
     from the front of keys.
 
@@ -118,7 +118,7 @@ def _raise_for_cancellation(pool: EtcdChannelPool, response: etcdrpc.WatchRespon
 
 
 async def _read_responses(
-    stream: "_EtcdWatchStream", wait_for_response: _WaitForResponse, response_timeout_s: float
+    stream: _EtcdWatchStream, wait_for_response: _WaitForResponse, response_timeout_s: float
 ) -> AsyncIterator[etcdrpc.WatchResponse]:
     """Yield responses while the member is alive. Raises WatchBroken."""
     while True:

@@ -12,7 +12,7 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, TypeAlias
+from typing import Any
 
 import grpc
 import structlog
@@ -56,7 +56,7 @@ _OPTIONS = (
 )
 
 
-Credentials: TypeAlias = grpc.ChannelCredentials | Callable[[], grpc.ChannelCredentials] | None
+type Credentials = grpc.ChannelCredentials | Callable[[], grpc.ChannelCredentials] | None
 
 _BACKOFF_ENDINGS = frozenset({"stale", "torn"})
 """Stream endings that need backoff, because an immediate reconnect would get the same data."""

@@ -128,7 +128,7 @@ class PartialAssignment:
     resources_by_type: Mapping[str, Mapping[str, Resource]] = field(default_factory=dict)
 
     @classmethod
-    def of(cls, assignment: XdsSnapshot | None) -> "PartialAssignment":
+    def of(cls, assignment: XdsSnapshot | None) -> PartialAssignment:
         """Start from a complete assignment, or empty if `assignment` is None."""
         return cls(resources_by_type=assignment.resources) if assignment else cls()
 
@@ -137,7 +137,7 @@ class PartialAssignment:
 
     def apply(
         self, type_url: str, updates: Iterable[Resource], removed_names: Iterable[str]
-    ) -> "PartialAssignment":
+    ) -> PartialAssignment:
         old = self.resources_by_type.get(type_url, {})
         if names_to_drop := set(removed_names):
             old = {name: resource for name, resource in old.items() if name not in names_to_drop}

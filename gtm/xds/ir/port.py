@@ -32,7 +32,7 @@ class ServiceTimeouts(NamedTuple):
         total_s = self.request_s if timeout_s is None else timeout_s
         return None if self.hedge_after_s is None or 0 < total_s <= self.hedge_after_s else self.hedge_after_s
 
-    def joined(self, other: "ServiceTimeouts") -> "ServiceTimeouts":
+    def joined(self, other: ServiceTimeouts) -> ServiceTimeouts:
         """Return the longer timeouts of two services. A request is hedged only if both allow it."""
         request_s = max(self.request_s, other.request_s) if self.request_s and other.request_s else 0.0
         per_try_s = (

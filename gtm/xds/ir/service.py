@@ -134,7 +134,7 @@ class Service:
         """Whether any port accepts callers without a certificate."""
         return any(port.security.accepts_plaintext for port in self.ports)
 
-    def with_ports(self, ports: Iterable[ServicePortConfig]) -> "Service":
+    def with_ports(self, ports: Iterable[ServicePortConfig]) -> Service:
         return replace(self, ports=tuple(ports))
 
     def port_label(self, port: ServicePortConfig) -> str:

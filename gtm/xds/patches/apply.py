@@ -6,7 +6,6 @@ so that a gateway's NACK can be traced to an EnvoyFilter.
 """
 
 from collections.abc import Callable, Iterable
-from typing import TypeVar
 
 from envoy.config.core.v3 import base_pb2
 from google.protobuf.message import Message
@@ -17,10 +16,8 @@ from gtm.xds.patches.patch import Patch, PatchResults
 from gtm.xds.patches.proto_merge import merge
 from gtm.xds.resources.names import PATCHES_METADATA
 
-PatchedMessage = TypeVar("PatchedMessage", bound=Message)
 
-
-def try_patch(
+def try_patch[PatchedMessage: Message](
     message: PatchedMessage,
     patch: Patch,
     resource_description: str,

@@ -5,7 +5,7 @@ Also maps the names of Istio's filters to their equivalents on a gateway.
 """
 
 from collections.abc import Iterable
-from typing import TypeVar, cast
+from typing import cast
 
 from envoy.config.listener.v3 import listener_components_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
@@ -18,9 +18,6 @@ from gtm.xds.patches.proto_merge import merge_any
 from gtm.xds.resources.http_filters.jwt_authn_rbac import ACCESS_FILTER, JWT_FILTER
 from gtm.xds.resources.names import ListenerName
 
-NetworkOrListenerFilter = TypeVar(
-    "NetworkOrListenerFilter", bound=listener_components_pb2.Filter | listener_components_pb2.ListenerFilter
-)
 ISTIO_DEFAULT_FILTERS = frozenset(
     {
         *("envoy.filters.http.cors", "envoy.filters.http.fault", "envoy.filters.http.jwt_authn"),
@@ -33,7 +30,9 @@ _GATEWAY_FILTER_NAMES = {"envoy.filters.http.rbac": ACCESS_FILTER, "envoy.filter
 """The gateway's names for the filters that Istio's security resources configure."""
 
 
-def apply_to_filter_list(
+def apply_to_filter_list[
+    NetworkOrListenerFilter: listener_components_pb2.Filter | listener_components_pb2.ListenerFilter
+](
     filters: list[NetworkOrListenerFilter],
     patch: Patch,
     filter_name_to_match: str,

@@ -49,7 +49,7 @@ class PatchableService:
     labels: Mapping[str, str] = field(default_factory=dict)
     extra_ports: frozenset[int] = frozenset()
 
-    def for_port(self, service_port: int) -> "PatchableService":
+    def for_port(self, service_port: int) -> PatchableService:
         return replace(self, first_port=service_port, extra_ports=frozenset())
 
 
@@ -285,7 +285,7 @@ class PatchResults:
     def is_rejected(self, patch: Patch) -> bool:
         return (patch.envoy_filter_key, patch.index_in_document) in self.rejection_reasons
 
-    def add(self, other: "PatchResults") -> None:
+    def add(self, other: PatchResults) -> None:
         self.applied_patch_ids |= other.applied_patch_ids
         self.closed_patch_ids |= other.closed_patch_ids
         self.rejection_reasons = {**other.rejection_reasons, **self.rejection_reasons}

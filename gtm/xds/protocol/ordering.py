@@ -51,7 +51,7 @@ class XdsStreamState(msgspec.Struct, frozen=True, kw_only=True):
     client_kind: ClientImplementation = ClientImplementation.ENVOY
     subscriptions_by_type: Mapping[str, XdsSubscription] = msgspec.field(default_factory=dict)
 
-    def with_subscription(self, subscription: XdsSubscription) -> "XdsStreamState":
+    def with_subscription(self, subscription: XdsSubscription) -> XdsStreamState:
         return replace(
             self, subscriptions_by_type={**self.subscriptions_by_type, subscription.type_url: subscription}
         )

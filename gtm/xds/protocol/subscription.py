@@ -201,7 +201,7 @@ class XdsSubscription(msgspec.Struct, frozen=True, kw_only=True):
         """Return whether all of `index` has been ACKed, or has been sent to an unresponsive client."""
         return self.is_fully_acked(index) or (self.is_unresponsive and self.is_fully_sent(index))
 
-    def with_nack(self, nack: XdsNack) -> "XdsSubscription":
+    def with_nack(self, nack: XdsNack) -> XdsSubscription:
         """Return a copy with the NACK replaced."""
         return replace(self, unresolved_nack=nack)
 

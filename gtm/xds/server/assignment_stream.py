@@ -33,7 +33,7 @@ class AssignmentStream:
 
     def __init__(
         self,
-        context: "grpc.aio.ServicerContext[DeltaDiscoveryRequest, bytes]",
+        context: grpc.aio.ServicerContext[DeltaDiscoveryRequest, bytes],
         snapshots: SnapshotCache,
         watch: SnapshotWatch,
         *,

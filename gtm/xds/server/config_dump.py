@@ -210,7 +210,7 @@ def _is_wanted_listener(status: XdsResourceSyncStatus, dumped: DumpedResource) -
         )
         sent = listener_pb2.Listener.FromString(status.sent_body)
         return bool(json_format.MessageToDict(loaded) == json_format.MessageToDict(sent))
-    except (json_format.Error, TypeError):
+    except json_format.Error, TypeError:
         return False  # One of the two has an extension whose type is unknown here.
 
 

@@ -79,7 +79,7 @@ class Catalog:
     patch_problems: tuple[PatchProblem, ...]
     failure_messages: tuple[str, ...] = ()
     telemetry: FleetTelemetry
-    inputs: "CatalogConfigInputs"
+    inputs: CatalogConfigInputs
     memo: Memo
     mesh_identity_settings: WorkloadIdentity | None = None
     sidecars: FleetSidecarPolicies | None = None

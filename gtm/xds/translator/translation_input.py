@@ -50,7 +50,7 @@ class TranslationInput:
     """A cache of the load assignments that clusters with the same route share."""
     _replanned: dict[object, list[ServiceKey] | None] = field(default_factory=dict, init=False)
 
-    def replanned_since(self, before: "TranslationInput") -> list[ServiceKey] | None:
+    def replanned_since(self, before: TranslationInput) -> list[ServiceKey] | None:
         """Return the services whose shares or peers differ from `before`, or None if anything else does.
 
         The result is computed once for all clusters whose assignments were built from `before`.

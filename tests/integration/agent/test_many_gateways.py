@@ -44,7 +44,7 @@ class Gateway:
         for type_url in (CLUSTER, ENDPOINT, LISTENER, ROUTE):
             await self._stream.send(type_url, ["*"])
 
-    async def follow_until(self, condition: Callable[["Gateway"], bool]) -> None:
+    async def follow_until(self, condition: Callable[[Gateway], bool]) -> None:
         while not condition(self):
             response = await self._stream.receive()
             held = self._held.setdefault(response.type_url, {})

@@ -67,7 +67,7 @@ class Callers:
                 site = getattr(fleet, name)
                 url = f"http://{site.address}:{site.egress}/socket"
                 self.streams[name] = await self.session.ws_connect(url, headers=HOST)
-        except (OSError, aiohttp.ClientError):
+        except OSError, aiohttp.ClientError:
             return False
         return await self._works(name)
 
@@ -79,7 +79,7 @@ class Callers:
                 return bool(await reader.read(1000))
             await self.streams[name].send_str("hello")
             return (await self.streams[name].receive()).data == "eu: hello"
-        except (OSError, aiohttp.ClientError):
+        except OSError, aiohttp.ClientError:
             return False
 
     async def only_these_close(self, *names):

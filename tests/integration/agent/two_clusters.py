@@ -45,7 +45,7 @@ _SUBSET_RULES = (
 class Site:
     """One cluster's backends, agent and gateway."""
 
-    def __init__(self, name: str, fleet: "TwoClusters") -> None:
+    def __init__(self, name: str, fleet: TwoClusters) -> None:
         self.name, self.address, self._fleet = name, ADDRESSES[name], fleet
         self.directory = fleet.directory / name
         self.egress, self.ingress = free_port(), free_port()

@@ -62,7 +62,7 @@ class Server:
         query = dns.message.make_query("www.example.com", "A")
         try:
             return bool((await dns.asyncquery.udp(query, "127.0.0.1", timeout=1, port=self.plain)).answer)
-        except (OSError, dns.exception.DNSException):
+        except OSError, dns.exception.DNSException:
             return False
 
 
@@ -146,7 +146,7 @@ async def test_a_worker_with_an_unreadable_tls_key_still_serves_plain_dns(
             reply = await dns.asyncquery.tls(
                 query, "127.0.0.1", 5, server.tls, ssl_context=pki.client(), server_hostname=HOST
             )
-        except (OSError, EOFError, dns.exception.DNSException):
+        except OSError, EOFError, dns.exception.DNSException:
             return False
         return bool(addresses(reply))
 
@@ -217,7 +217,7 @@ async def test_the_server_stops_reading_from_a_client_that_reads_no_responses(
             client.ask("big.example.com", "TXT")
             try:
                 client.flush()
-            except (TimeoutError, ssl.SSLError):
+            except TimeoutError, ssl.SSLError:
                 client.sock.close()
                 return sent
         raise AssertionError("the server takes queries without end")

@@ -143,7 +143,7 @@ async def until(port: int, wanted: set[str]) -> None:
     async def holds() -> bool:
         try:
             reply = await dns.asyncquery.udp(query, "127.0.0.1", timeout=1, port=port)
-        except (OSError, dns.exception.DNSException):
+        except OSError, dns.exception.DNSException:
             return False
         return {item.to_text() for rrset in reply.answer for item in rrset} == wanted
 

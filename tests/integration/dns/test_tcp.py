@@ -249,7 +249,7 @@ async def silence_before_close(port: int) -> float | None:
             await asks(streams, 1)
             answered_query_at = sent_at
             await asyncio.sleep(0.1)  # the client's own pace, below the timeout
-    except (asyncio.IncompleteReadError, ConnectionError):
+    except asyncio.IncompleteReadError, ConnectionError:
         return time.monotonic() - answered_query_at
     finally:
         streams[1].close()

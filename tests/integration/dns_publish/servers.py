@@ -100,7 +100,7 @@ class Primary:
             try:
                 if dns.query.tcp(query, "127.0.0.1", timeout=2, port=self.port).answer:
                     return
-            except (OSError, EOFError, dns.exception.Timeout):
+            except OSError, EOFError, dns.exception.Timeout:
                 time.sleep(0.02)
         raise AssertionError(f"{self._command} doesn't answer: {(self._folder / 'output').read_text()}")
 

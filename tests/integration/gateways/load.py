@@ -77,7 +77,7 @@ class Target:
             ):
                 await response.read()
                 return Result(at, response.status, response.headers.get("x-gtm-cluster", ""), clock() - began)
-        except (TimeoutError, aiohttp.ClientError):
+        except TimeoutError, aiohttp.ClientError:
             return Result(at, 0, "", clock() - began)
 
 

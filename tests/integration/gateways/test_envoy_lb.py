@@ -345,7 +345,7 @@ def pipeline(path: Path, number: int, count: int) -> list[bytes]:
                 opened.sendall(request * batch)
                 while data.count(MARK) < batch and (part := opened.recv(1 << 20)):
                     data += part
-            except (BrokenPipeError, ConnectionResetError):
+            except BrokenPipeError, ConnectionResetError:
                 batch = 0
             found = ANSWER.findall(data)
             answers += found

@@ -231,7 +231,7 @@ async def status_of(
     writer.write(f"GET / HTTP/1.1\r\nhost: {host}\r\n\r\n".encode())
     try:
         head = await reader.readuntil(b"\r\n\r\n")
-    except (asyncio.IncompleteReadError, ConnectionError):
+    except asyncio.IncompleteReadError, ConnectionError:
         return None
     lengths = [line for line in head.lower().split(b"\r\n") if line.startswith(b"content-length:")]
     await reader.readexactly(int(lengths[0].partition(b":")[2]) if lengths else 0)

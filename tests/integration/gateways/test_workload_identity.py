@@ -122,7 +122,7 @@ class Lab:
         reader, writer = await asyncio.open_connection(self.mesh.sites["eu"].address, self.tcp_ports[service])
         try:
             await reader.readuntil(b"\n")
-        except (OSError, asyncio.IncompleteReadError):
+        except OSError, asyncio.IncompleteReadError:
             return False
         finally:
             writer.close()

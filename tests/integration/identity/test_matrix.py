@@ -145,7 +145,7 @@ async def _is_served(channel: grpc.aio.Channel, node: str, type_url: str) -> boo
         try:
             await stream.send(type_url, ["*"])
             await stream.receive()
-        except (EOFError, grpc.aio.AioRpcError, asyncio.InvalidStateError):
+        except EOFError, grpc.aio.AioRpcError, asyncio.InvalidStateError:
             code = await stream.end()
             assert code in {grpc.StatusCode.UNAVAILABLE, grpc.StatusCode.PERMISSION_DENIED}
             return False

@@ -369,7 +369,7 @@ async def test_the_answer_moves_when_a_cluster_s_backends_are_not_ready(
             async def so() -> bool:
                 try:
                     return addresses(await stage.resolve(node, host)) == list(wanted)
-                except (dns.exception.Timeout, OSError):
+                except dns.exception.Timeout, OSError:
                     return False  # it doesn't listen yet
 
             try:

@@ -149,7 +149,7 @@ class Stage:
         async def answered() -> bool:
             try:
                 replies[:] = [await self.resolve(node, timeout_s=2.0)]
-            except (dns.exception.Timeout, OSError):
+            except dns.exception.Timeout, OSError:
                 return False  # it doesn't listen yet
             return bool(replies[0].answer)
 

@@ -135,7 +135,7 @@ async def answers(stage, node, **expected):
             for name in expected:
                 replies = [await stage.resolve(node, f"{name}.example.org", 2) for _ in range(20)]
                 found[name] = {address for reply in replies for address in addresses(reply)}
-        except (dns.exception.Timeout, OSError):
+        except dns.exception.Timeout, OSError:
             return False
         return found == expected
 

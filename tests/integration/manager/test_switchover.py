@@ -154,7 +154,9 @@ async def test_only_one_of_two_simultaneous_switchovers_runs(site):
     async with site.client() as client:
         runs = [SwitchoverRun(client, str(DB), SwitchoverRequest(run_id=to, to=to)) for to in ("us", "ap")]
         plans = [await run.preview() for run in runs]
-        results = await asyncio.gather(*map(SwitchoverRun.execute, runs, plans), return_exceptions=True)
+        results = await asyncio.gather(
+            *map(SwitchoverRun.execute, runs, plans, strict=False), return_exceptions=True
+        )
     winner = await site.active()
     assert list(map(type, results)) == [float if plan.target == winner else GuardRefused for plan in plans]
     assert winner in ("us", "ap")

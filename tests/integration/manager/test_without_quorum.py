@@ -123,7 +123,7 @@ async def answers(stage: Stage, node: Node, expected, host=HOST):
     async def done():
         try:
             found = addresses(await stage.resolve(node, host, timeout_s=2))
-        except (dns.exception.Timeout, OSError):
+        except dns.exception.Timeout, OSError:
             return False
         assert found or not seen
         seen.extend(found)

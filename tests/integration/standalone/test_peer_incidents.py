@@ -31,7 +31,7 @@ async def until_incidents(up, *expected):
     async def matches():
         incidents = (await up.gtm("status", "-o", "json")).json()["incidents"]
         found[:] = sorted(each["summary"] for each in incidents if each["kind"].startswith("peer-"))
-        return len(found) == len(expected) and all(map(str.startswith, found, expected))
+        return len(found) == len(expected) and all(map(str.startswith, found, expected, strict=False))
 
     try:
         await until_answered(matches, pause_s=0.3)

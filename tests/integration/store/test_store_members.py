@@ -44,7 +44,7 @@ class _Writer:
             try:
                 guard = (await self._store.commit([Compare("n", guard)], [Put("n", value)])).revision
                 self.acknowledged[guard] = value
-            except (StoreUnavailable, StaleWrite):
+            except StoreUnavailable, StaleWrite:
                 self.unknown += 1
                 entries = (await self._read()).entries
                 guard = entries[0].mod_revision if entries else 0

@@ -41,7 +41,7 @@ class Interrupted(BaseException):
 
 @dataclass(frozen=True, kw_only=True)
 class _Member(LocalMember):
-    machines: "Machines"
+    machines: Machines
 
     async def stop(self):
         await self.machines.processes.kill(self.site)

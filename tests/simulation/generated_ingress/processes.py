@@ -127,7 +127,7 @@ class _Witness:
 
     def _publish_votes(self):
         votes = self._loop.checker.votes()
-        if len(votes) == len(self._votes) and all(map(is_, votes.values(), self._votes)):
+        if len(votes) == len(self._votes) and all(map(is_, votes.values(), self._votes, strict=False)):
             return
         previous, self._records = self._records, self._loop._target_votes()
         self._votes = list(votes.values())
@@ -163,8 +163,8 @@ class Agent(_Witness):
         """An agent watches neither its own cluster's records, nor heartbeats, nor other witnesses' votes."""
         world, name = self._fleet.store.world, self.name
         inputs = world.profiles, world.services, world.bundles, world.cluster_ledgers, world.host_owners
-        if not all(map(is_, inputs, self._view_inputs)):
-            is_same = self._view and all(map(is_, inputs[:2], self._view_inputs))
+        if not all(map(is_, inputs, self._view_inputs, strict=False)):
+            is_same = self._view and all(map(is_, inputs[:2], self._view_inputs, strict=False))
             self._view_inputs = inputs
             self._view = world.evolve(
                 profiles=self._view.profiles if is_same else _without(world.profiles, name),

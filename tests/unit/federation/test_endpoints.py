@@ -58,7 +58,7 @@ def verdict(check: Callable[[], object]) -> bool:
     """Return whether the call accepts its input."""
     try:
         check()
-    except (WireError, ValidationError):
+    except WireError, ValidationError:
         return False
     return True
 

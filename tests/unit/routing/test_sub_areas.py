@@ -135,9 +135,9 @@ def test_a_listed_locality_keeps_its_clients_and_gains_none(tmp_path, locality, 
 
 def test_sites_with_the_longest_names_get_their_own_clients(tmp_path):
     sites = ("a" * 62 + "1", "a" * 62 + "2")
-    assert sites_of_clients(tmp_path, sites, [DUBLIN, LONDON], *map(site_at, sites, (DUBLIN, LONDON))) == [
-        *sites
-    ]
+    assert sites_of_clients(
+        tmp_path, sites, [DUBLIN, LONDON], *map(site_at, sites, (DUBLIN, LONDON), strict=False)
+    ) == [*sites]
 
 
 def test_the_clients_of_a_removed_site_stay_in_their_area_until_the_file_is_read_again(tmp_path):

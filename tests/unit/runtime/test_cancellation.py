@@ -12,7 +12,6 @@ from gtm.runtime.waiting import stop_tasks
 
 @pytest.mark.parametrize("turns", range(8))
 async def test_a_drill_that_is_cancelled_as_the_lab_responds_stops(tmp_path, turns):
-    """On Python 3.11, `asyncio.wait_for` returns the result and loses such a cancellation."""
     cancelled = asyncio.Event()
 
     async def respond(reader, writer):

@@ -39,7 +39,7 @@ def services_behind(ingress: Ingress, backend: BackendService) -> list[tuple[str
     try:
         # The controller's JSON decoder ignores the case of keys, and older manifests capitalize them.
         action = msgspec.convert(_uncapitalize(msgspec.json.decode(annotation)), _Action)
-    except (msgspec.MsgspecError, RecursionError):
+    except msgspec.MsgspecError, RecursionError:
         return []
     return [
         (group.service_name, int(port) if (port := str(group.service_port)[:63]).isdecimal() else port)

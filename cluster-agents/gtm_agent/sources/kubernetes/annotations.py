@@ -8,7 +8,6 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass
 from ipaddress import ip_address
-from typing import TypeVar
 
 from pydantic import BaseModel, ValidationError
 
@@ -38,7 +37,6 @@ ADDRESS = "gtm.internal/address"
 INGRESS_CHECK = "gtm.internal/ingress-check"
 """`TCP` exempts the hosts of an Ingress or HTTPRoute from the default HTTP check. The default is `HTTP`."""
 _MAX_TEXT = {PROBE: 1000, HEALTH_CHECK: 100_000, SIGNALS: 10_000, ADDRESS: 1000}
-_AnnotationModelT = TypeVar("_AnnotationModelT", bound=BaseModel)
 _PROTOCOLS = {
     "http": "HTTP",
     "kubernetes.io/ws": "HTTP",
@@ -159,9 +157,9 @@ def read_signals(
         return last_valid, f"annotation {SIGNALS}: {error}; {effect}"
 
 
-def _parse(
-    kube_object: KubernetesObject, annotation_name: str, model: type[_AnnotationModelT]
-) -> _AnnotationModelT:
+def _parse[AnnotationModelT: BaseModel](
+    kube_object: KubernetesObject, annotation_name: str, model: type[AnnotationModelT]
+) -> AnnotationModelT:
     """Parse an annotation that holds YAML. Raises ValueError with the reason."""
     text = _annotation(kube_object, annotation_name)
     if len(text) > _MAX_TEXT[annotation_name]:

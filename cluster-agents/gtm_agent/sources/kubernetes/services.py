@@ -7,7 +7,6 @@ A Service is exported by a ServiceExport of its name, or by a label on itself or
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from types import MappingProxyType
-from typing import TypeVar
 
 from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.ids import ServiceKey
@@ -51,8 +50,6 @@ SERVICE_NAME = "kubernetes.io/service-name"
 SOURCE_CLUSTER = "multicluster.kubernetes.io/source-cluster"
 _ZONE, _SUB_ZONE = "topology.kubernetes.io/zone", "topology.istio.io/subzone"
 _NO_LABELS: Mapping[str, str] = MappingProxyType({})
-
-T = TypeVar("T")
 
 
 class KubernetesInventory:
@@ -461,7 +458,7 @@ class KubernetesInventory:
         return address_errors(service)
 
 
-def _set_or_remove(mapping: dict[ServiceKey, T], key: ServiceKey, value: T | None) -> None:
+def _set_or_remove[T](mapping: dict[ServiceKey, T], key: ServiceKey, value: T | None) -> None:
     if value is None:
         mapping.pop(key, None)
     else:

@@ -185,7 +185,7 @@ async def _trace(
     reply: DnsReply,
     ecs_address: IPAddress | None,
     source_address: IPAddress,
-) -> "QueryTrace":
+) -> QueryTrace:
     """Explain the answer for the address that the server located: the subnet's, or else the source."""
     from gtm.dns.tools.trace import trace
 
@@ -217,7 +217,7 @@ async def _trace(
     return replace(answer_trace, scope=scope, steps=(*notes, *answer_trace.steps))
 
 
-async def _as_served(manager: ApiClient, answer_trace: "QueryTrace", client: IPAddress) -> "QueryTrace":
+async def _as_served(manager: ApiClient, answer_trace: QueryTrace, client: IPAddress) -> QueryTrace:
     """Correct the locality and the TTL while DNS uses an earlier GeoIP table than the file, or none."""
     if answer_trace.service is None:
         return answer_trace
@@ -235,7 +235,7 @@ async def _as_served(manager: ApiClient, answer_trace: "QueryTrace", client: IPA
     return answer_trace
 
 
-async def _fetch_fleet_for_client(manager: ApiClient, client_address: IPAddress) -> tuple["FleetDns", str]:
+async def _fetch_fleet_for_client(manager: ApiClient, client_address: IPAddress) -> tuple[FleetDns, str]:
     """Return the fleet's DNS data with the client's GeoIP location, and the error if that is unavailable."""
     from gtm.cli.commands.dns.fetch import fetch_fleet
 
@@ -265,7 +265,7 @@ def _print_reply(server: DialAddress, reply: DnsReply, console: Console) -> None
             console.print(table)
 
 
-def _print_trace(recomputed_trace: "QueryTrace", reply: DnsReply, console: Console) -> None:
+def _print_trace(recomputed_trace: QueryTrace, reply: DnsReply, console: Console) -> None:
     console.print()
     console.print(make_grid(*(("-", step) for step in recomputed_trace.steps)))
     facts = [("zone", recomputed_trace.zone or "-"), ("client subnet scope", f"/{recomputed_trace.scope}")]
@@ -278,7 +278,7 @@ def _print_trace(recomputed_trace: "QueryTrace", reply: DnsReply, console: Conso
         _print_shares(recomputed_trace, reply, console)
 
 
-def _print_shares(recomputed_trace: "QueryTrace", reply: DnsReply, console: Console) -> None:
+def _print_shares(recomputed_trace: QueryTrace, reply: DnsReply, console: Console) -> None:
     """Print the clusters that an answer can contain, and mark those in this reply."""
     answered_addresses = {record.data for record in reply.answer if record.type in ("A", "AAAA")}
     if reply.answer and not answered_addresses:

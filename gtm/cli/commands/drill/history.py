@@ -138,7 +138,7 @@ async def schedule(access: ApiAccess, output: OutputOption = Output.TABLE) -> No
     show(rows, output, print_table)
 
 
-def _schedule_row(plan: "DrillPlan", schedule: "SchedulePart", drills: Sequence[Row]) -> Row:
+def _schedule_row(plan: DrillPlan, schedule: SchedulePart, drills: Sequence[Row]) -> Row:
     """Return a plan's next run and last outcome. `drills` must be sorted newest first."""
     from gtm.drill.schedule import next_run
 

@@ -66,7 +66,7 @@ ScenarioFileArgument = Annotated[
 ]
 
 
-def load_scenario_file(path: Path) -> tuple[str, "ParsedScenario"]:
+def load_scenario_file(path: Path) -> tuple[str, ParsedScenario]:
     """Return a scenario file's text and parsed content. Raises ConfigError with every error."""
     from gtm.drill.scenarios.parser import check_schedule_dates, read_drill_scenario
 

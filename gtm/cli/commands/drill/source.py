@@ -226,5 +226,5 @@ def _trusted_cas() -> str:
     """Return the text of SSL_CERT_FILE. Like OpenSSL, ignore a file that cannot be read."""
     try:
         return read_pem(Path(os.environ["SSL_CERT_FILE"])).decode()
-    except (KeyError, OSError):
+    except KeyError, OSError:
         return ""

@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 _LABELS = {"passed": ("ok", "green"), "failed": ("failed", "red"), "not-tested": ("not tested", "yellow")}
 
 
-async def probe_survivors(forecast: Row, secrets_dir: Path | None = None) -> list["SurvivorResult"]:
+async def probe_survivors(forecast: Row, secrets_dir: Path | None = None) -> list[SurvivorResult]:
     """Send the probes of a drill's forecast to its survivors."""
     from gtm.drill.clients.plan import DrillClientPlan
     from gtm.drill.clients.survivors import try_survivors
@@ -28,7 +28,7 @@ async def probe_survivors(forecast: Row, secrets_dir: Path | None = None) -> lis
     return await try_survivors(spec, msgspec.convert(forecast["clients"], type=DrillClientPlan), secrets_dir)
 
 
-def show_survivors(results: Sequence["SurvivorResult"], console: Console) -> None:
+def show_survivors(results: Sequence[SurvivorResult], console: Console) -> None:
     """Print every result. No result is not a success, so say that too."""
     if results:
         console.print(make_grid(*((Text(*_LABELS[each.result]), str(each)) for each in results)))

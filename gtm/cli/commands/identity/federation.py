@@ -86,7 +86,7 @@ async def _refresh_federation(client: ApiClient, name: str) -> Row:
     """Refresh one Federation and return its row. A failed fetch does not stop the others."""
     try:
         row: Row = await client.post(f"federations/{name}/refresh", {})
-    except (ConfigError, StoreUnavailable, ApiUnreachable):
+    except ConfigError, StoreUnavailable, ApiUnreachable:
         raise
     except GtmError as error:
         rows = await client.get("federations")
@@ -154,7 +154,7 @@ async def check(
     _report_bundles(rows, output)
 
 
-async def _check_federation(document: "Federation", endpoint_auth_bundle_json: str | None) -> Row:
+async def _check_federation(document: Federation, endpoint_auth_bundle_json: str | None) -> Row:
     from gtm.federation.refresh_schedule import parse_spec_bundle  # It loads the resource models.
     from gtm.federation.status import trust_bundle_status
 

@@ -103,7 +103,7 @@ def _wrong_file_hint(file: Path) -> str:
     """Return a hint if the file has resources or belongs to an agent, or '' if it could be a manager's."""
     try:
         first_document = next(yaml.safe_load_all(read_text(file)), None)
-    except (OSError, ValueError, yaml.YAMLError):
+    except OSError, ValueError, yaml.YAMLError:
         return ""
     keys = set(first_document) if isinstance(first_document, dict) else set()
     if {"apiVersion", "kind"} <= keys:

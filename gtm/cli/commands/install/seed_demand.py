@@ -108,7 +108,7 @@ async def seed_demand(
 def _read_csv_samples(path: Path, rate_column_title: str, timezone: str) -> _RequestRateSamples:
     try:
         zone = ZoneInfo(timezone)
-    except (ZoneInfoNotFoundError, ValueError, OSError):
+    except ZoneInfoNotFoundError, ValueError, OSError:
         raise ConfigError([f"--timezone: {timezone} is not a time zone such as Europe/Berlin"]) from None
     with typer.get_binary_stream("stdin") if str(path) == "-" else path.open("rb") as file:
         data = file.read(_MAX_BYTES + 1)
@@ -152,7 +152,7 @@ async def _query_prometheus(url: str, query: str, token: str, ca_file: Path | No
         raise ConfigError(
             [f"--prometheus: HTTP {response.status} is not a result of a range query"]
         ) from None
-    except (ValueError, aiohttp.NonHttpUrlClientError):
+    except ValueError, aiohttp.NonHttpUrlClientError:
         raise ConfigError(["--prometheus: expected a URL such as http://localhost:9090"]) from None
     except (aiohttp.ClientError, TimeoutError) as error:
         raise GtmError(f"--prometheus: the query failed: {str(error) or 'timed out'}") from error

@@ -91,7 +91,7 @@ async def status(
         raise typer.Exit(EXIT_FAILED)
 
 
-async def _request_checks(client: "ApiClient", report: RecoveryStatus) -> dict[str, int]:
+async def _request_checks(client: ApiClient, report: RecoveryStatus) -> dict[str, int]:
     """Return each accepted request's revision by plan. An operator may be limited to some namespaces."""
     accepted, errors = {}, []
     for plan in report.plans:
@@ -108,7 +108,7 @@ async def _request_checks(client: "ApiClient", report: RecoveryStatus) -> dict[s
     return accepted
 
 
-async def _wait_for_checks(client: "ApiClient", plans: dict[str, int]) -> tuple[RecoveryStatus, bool]:
+async def _wait_for_checks(client: ApiClient, plans: dict[str, int]) -> tuple[RecoveryStatus, bool]:
     """Return the last report, and whether all checks have ended."""
     deadline_s, announced = time.monotonic() + _REFRESH_TIMEOUT_S, ""
     while True:

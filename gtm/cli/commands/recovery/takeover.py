@@ -150,7 +150,7 @@ async def _plan(site: RecoverySite, snapshot: Path | None, backup: Path | None) 
 def _user_name() -> str:
     try:
         return os.environ.get("SUDO_USER") or getpass.getuser()
-    except (KeyError, OSError):  # A container's user may have no name.
+    except KeyError, OSError:  # A container's user may have no name.
         return f"uid {os.getuid()}"
 
 

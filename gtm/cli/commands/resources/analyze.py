@@ -109,7 +109,7 @@ async def analyze(
         raise typer.Exit(EXIT_FAILED)
 
 
-async def _with_upgrade_check(client: "ApiClient", analysis: _Analysis, text: str | None) -> _Analysis:
+async def _with_upgrade_check(client: ApiClient, analysis: _Analysis, text: str | None) -> _Analysis:
     from gtm.api.upgrade_check import closed_by_upgrade, runs_older_release
     from gtm.policy.closed_access.report import as_finding, closed_access
     from gtm.policy.load import LoadedManifest, load_manifest_text

@@ -189,7 +189,7 @@ def _print_warning(warning: str) -> None:
 async def _execute(client: ApiClient, run: SwitchoverRun, plan: SwitchoverPlan, output: Output) -> None:
     try:
         elapsed_s = await run.execute(plan)
-    except (ConfigError, GuardRefused):
+    except ConfigError, GuardRefused:
         raise
     except GtmError as error:
         fail(exit_code(error) or EXIT_FAILED, str(error), *await _describe_state(client, run.service))

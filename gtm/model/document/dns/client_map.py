@@ -114,7 +114,7 @@ class ClientMapSpec(Part):
         }
         return split_areas(tuple(sites), AREA_NAMES - moved, frozenset(part.name for part in self.localities))
 
-    def with_sub_areas(self, sub_areas: tuple[SubArea, ...]) -> "ClientMapSpec":
+    def with_sub_areas(self, sub_areas: tuple[SubArea, ...]) -> ClientMapSpec:
         """Return a copy in which these sub-areas are localities."""
         fields = {name: getattr(self, name) for name in ClientMapSpec.model_fields}
         return _SplitClientMapSpec.model_construct(self.model_fields_set, **fields, parts=sub_areas)

@@ -28,7 +28,7 @@ class NamespaceSet:
     def __contains__(self, namespace: str) -> bool:
         return (namespace in self.names) != self.is_inverted
 
-    def __and__(self, other: "NamespaceSet") -> "NamespaceSet":
+    def __and__(self, other: NamespaceSet) -> NamespaceSet:
         if self.is_inverted and other.is_inverted:
             return NamespaceSet(self.names | other.names, is_inverted=True)
         return NamespaceSet(frozenset(n for n in self.names | other.names if n in self and n in other))

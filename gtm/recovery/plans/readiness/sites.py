@@ -3,7 +3,6 @@
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from math import ceil
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -40,7 +39,6 @@ from gtm.routing.simulation.plan_diff import Comparison
 from gtm.routing.single_active.following import single_active_groups
 
 _MAX_REASONS = 20
-_Forecast = TypeVar("_Forecast", bound=Comparison)
 
 
 def recovery_status(
@@ -173,7 +171,7 @@ def _needed_recoveries(plans: Iterable[PlanReadiness], lost: Collection[str]) ->
     return tuple(needed)
 
 
-def without_outages_of(forecast: _Forecast, services: Collection[str]) -> _Forecast:
+def without_outages_of[Forecast: Comparison](forecast: Forecast, services: Collection[str]) -> Forecast:
     """Remove the outages and the unserved requests of these services from a forecast."""
     return replace(
         forecast.with_outcomes(each for each in forecast.failing_routes if each.service not in services),

@@ -93,7 +93,7 @@ class LocalityEndpoints:
             )
         return serialised
 
-    def without(self, excluded_addresses: Collection[GatewayAddress]) -> "LocalityEndpoints | None":
+    def without(self, excluded_addresses: Collection[GatewayAddress]) -> LocalityEndpoints | None:
         """Return the locality without `excluded_addresses`, or None if no address remains."""
         if self.addresses.isdisjoint(excluded_addresses):
             return self

@@ -25,7 +25,7 @@ class PeerDistance(NamedTuple):
     round_trips_s: tuple[float, ...] = ()
     window: int = RESPONSE_WINDOW
 
-    def with_sample(self, round_trip_s: float) -> "PeerDistance":
+    def with_sample(self, round_trip_s: float) -> PeerDistance:
         """Queues only lengthen a round trip, so the shortest recent sample counts."""
         samples = (*self.round_trips_s, round_trip_s)[-_SAMPLES:]
         windows = (

@@ -9,7 +9,6 @@ values, two extra filters compute the rewritten value before RBAC runs.
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
-from typing import TypeAlias
 
 from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2
@@ -35,9 +34,7 @@ from gtm.model.security import (
 from gtm.xds.resources.names import PATH_HEADER, REWRITTEN_HEADER_PREFIX
 from gtm.xds.resources.proto import pack
 
-RouteOrWeightedCluster: TypeAlias = (
-    route_components_pb2.Route | route_components_pb2.WeightedCluster.ClusterWeight
-)
+type RouteOrWeightedCluster = route_components_pb2.Route | route_components_pb2.WeightedCluster.ClusterWeight
 _WHOLE_PATH = r"^[^?]*"
 """The pattern that gtm.xds.resources.route.route_actions uses to replace the whole path."""
 _DOT_SEGMENTS = r"(?:.*/)?(?:[.]|%2[eE]){1,2}(?:/.*)?"

@@ -78,10 +78,10 @@ class TcpListenerParts:
     ingress_listener_fragment: bytes = b""
     identity_fragments: Mapping[str, bytes] = field(default_factory=dict, hash=False)
     """The egress listener's chains for callers with a certificate, by the gateway's SPIFFE ID."""
-    by_gateway: Mapping[str, "TcpListenerParts"] = field(default_factory=dict, hash=False)
+    by_gateway: Mapping[str, TcpListenerParts] = field(default_factory=dict, hash=False)
     """The parts for each gateway that the policies single out, by its SPIFFE ID."""
 
-    def at(self, gateway_spiffe_id: str) -> "TcpListenerParts":
+    def at(self, gateway_spiffe_id: str) -> TcpListenerParts:
         return self.by_gateway.get(gateway_spiffe_id, self)
 
 

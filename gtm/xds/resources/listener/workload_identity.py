@@ -12,7 +12,6 @@ the trust domain from the peer's certificate, so a gateway cannot vouch for anot
 import re
 from collections.abc import Sequence
 from functools import lru_cache
-from typing import TypeAlias
 
 from envoy.config.core.v3 import base_pb2
 from envoy.config.listener.v3 import listener_components_pb2, listener_pb2
@@ -44,7 +43,7 @@ PEER_HEADER = "x-gtm-peer"
 ADDRESS_KEY = "address"
 """The metadata key of the address and port that an intercepted caller dialled."""
 
-_Rule: TypeAlias = header_to_metadata_pb2.Config.Rule
+type _Rule = header_to_metadata_pb2.Config.Rule
 _OVERWRITE = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
 _PEER = "%DOWNSTREAM_PEER_URI_SAN%"
 _DOMAIN, _PATH = "spiffe://[a-z0-9._-]+", "(?:/[A-Za-z0-9._-]+)+"

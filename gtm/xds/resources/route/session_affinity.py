@@ -7,7 +7,6 @@ generated cookie do not, so the first gateway passes those on in a header.
 
 import re
 from collections.abc import Iterator
-from typing import TypeAlias
 
 from envoy.config.core.v3 import base_pb2
 from envoy.config.route.v3 import route_components_pb2 as parts
@@ -22,9 +21,9 @@ from gtm.xds.resources.http_filters.feature import ALL_LISTENERS, HostContext, H
 from gtm.xds.resources.names import AFFINITY_HEADER
 from gtm.xds.resources.route import route_actions
 
-_Hash: TypeAlias = parts.RouteAction.HashPolicy
+type _Hash = parts.RouteAction.HashPolicy
 _Append = base_pb2.HeaderValueOption
-_Target: TypeAlias = parts.Route | parts.WeightedCluster.ClusterWeight
+type _Target = parts.Route | parts.WeightedCluster.ClusterWeight
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
 _REQUEST_ID = "x-request-id"
 """The value of a new cookie. Envoy can generate one itself, but does not pass it upstream."""

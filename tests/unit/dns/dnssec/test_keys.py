@@ -4,7 +4,6 @@
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 
@@ -39,7 +38,6 @@ from tests.architecture.tree import ROOT
 from tests.support.dnssec import NOW, active_pair, signed
 
 HOUR, DAY = 3600, 86400
-Item = TypeVar("Item")
 WAITS = RolloverDelays()
 
 BIND_KEY = """\
@@ -154,7 +152,7 @@ def always_validates(
                 assert trusted in entries, f"{at}: the DS leads to no signature of the DNSKEY set"
 
 
-def _within(history: Sequence[tuple[int, Item]], at: int, ttl: int) -> list[tuple[int, Item]]:
+def _within[Item](history: Sequence[tuple[int, Item]], at: int, ttl: int) -> list[tuple[int, Item]]:
     """Return the entries that were served at `at` or during the `ttl` seconds before it."""
     ends = [when for when, _ in history[1:]] + [1 << 60]
     return [entry for entry, end in zip(history, ends, strict=True) if entry[0] <= at and end > at - ttl]

@@ -79,7 +79,7 @@ def test_every_network_has_the_locality_that_the_library_finds(
                 record = library.get(address_type(number))
                 assert intervals.find(number) == PLACES.find(*place_from_mmdb_record(record))
             indices = intervals.locality_indices
-            assert all(map(int.__ne__, indices, indices[1:]))
+            assert all(map(int.__ne__, indices, indices[1:], strict=False))
 
 
 @pytest.mark.parametrize("client", ["2002:a00:1::", "2001:0:a00:1::", "::ffff:10.0.0.1", "10.0.0.1"])

@@ -22,7 +22,6 @@ from gtm.monitor.checks.deadline import STALL_S
 from gtm.monitor.checks.secret_files import SecretFiles
 from gtm.monitor.checks.settings import CheckSettings
 from gtm.monitor.checks.target import CheckTarget, LocalCheckError
-from gtm.monitor.checks.tls import RESUMES_SESSIONS
 from tests.support.checked_servers import OK, Ca, Site, hang, server_context
 from tests.support.waiting import until
 
@@ -274,7 +273,7 @@ async def test_a_busy_process_resumes_sessions_with_any_server(ca, server):
     async with Site().running(tls=context) as site:
         check = prepare(site.port, protocol="HTTPS", tls={"ca": ca.pem}, busy=True)
         assert [await check.run() for _ in range(3)] == [None] * 3
-        assert site.resumed == [False, *[RESUMES_SESSIONS] * 2]
+        assert site.resumed == [False, True, True]
         context.load_cert_chain(ca.issue(days=-1, key=key))
         check._tls._session_until = 0  # as after MAX_SESSION_AGE_S
         assert await check.run() == "certificate expired"

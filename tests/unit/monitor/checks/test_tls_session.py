@@ -4,7 +4,6 @@
 import ctypes
 import gc
 
-from gtm.monitor.checks.tls import RESUMES_SESSIONS
 from tests.support.checked_servers import Ca, Site, server_context
 from tests.unit.monitor.checks.test_protocols import prepare
 
@@ -33,4 +32,4 @@ async def test_a_busy_process_leaks_no_sessions(tmp_path):
 
         before = await allocated_after(20)
         assert await allocated_after(200) - before < 500_000
-    assert site.resumed[-1] is RESUMES_SESSIONS
+    assert site.resumed[-1]

@@ -71,7 +71,7 @@ def site(tmp_path: Path) -> Site:
 @asynccontextmanager
 async def running(
     store: MemoryStore, identity: IdentityFiles
-) -> AsyncIterator[tuple[WitnessLoop, "asyncio.Task[None]"]]:
+) -> AsyncIterator[tuple[WitnessLoop, asyncio.Task[None]]]:
     registry = CollectorRegistry()
     view = WitnessView("eu", store, registry)
     loop = WitnessLoop("eu", "eu", store, identity, lambda: view.world, QUICK, registry)
