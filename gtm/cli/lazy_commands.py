@@ -97,7 +97,8 @@ def group_of(
         context_class = _Context
 
         def __init__(self, **arguments: Any) -> None:
-            super().__init__(**{**arguments, "rich_markup_mode": None})
+            arguments["rich_markup_mode"] = None
+            super().__init__(**arguments)
             self.commands = _Commands(command_table)
 
         def list_commands(self, _context: _TyperObject) -> list[str]:

@@ -13,8 +13,9 @@ _KEEP_BYTES = "gtm-zone-file"
 
 def _keep_bytes(error: UnicodeError) -> tuple[str | bytes, int]:
     """Only a UTF-8 file can hold raw bytes. A broken UTF-16 character must not stop a zone from loading."""
-    is_utf8 = isinstance(error, UnicodeDecodeError) and error.encoding == "utf-8"
-    return codecs.lookup_error("surrogateescape" if is_utf8 else "replace")(error)
+    if not isinstance(error, UnicodeDecodeError):
+        raise error
+    return codecs.lookup_error("surrogateescape" if error.encoding == "utf-8" else "replace")(error)
 
 
 codecs.register_error(_KEEP_BYTES, _keep_bytes)

@@ -9,7 +9,7 @@ pass of a new row takes effect at once.
 """
 
 from dataclasses import dataclass
-from typing import NamedTuple, Never, SupportsInt
+from typing import Any, NamedTuple, SupportsInt
 
 from gtm.model.errors import ConfigError
 
@@ -34,12 +34,12 @@ class RiseFallThresholds:
             raise ConfigError(errors)
 
 
-class ProbeState[Result_co: SupportsInt](NamedTuple):
+class ProbeState[Result: SupportsInt](NamedTuple):
     """One row of the table."""
 
-    confirmed: Result_co | None = None
+    confirmed: Result | None = None
     """The result after rise and fall, or None until the first pass or `fall` failures."""
-    contrary: tuple[Result_co, ...] = ()
+    contrary: tuple[Result, ...] = ()
     """The latest results, oldest first, while all are better than `confirmed` or all are worse."""
 
     @property
@@ -47,7 +47,7 @@ class ProbeState[Result_co: SupportsInt](NamedTuple):
         return None if self.confirmed is None else int(self.confirmed) > 0
 
 
-UNKNOWN: ProbeState[Never] = ProbeState()
+UNKNOWN: ProbeState[Any] = ProbeState()
 
 
 def next_probe_state[Result: SupportsInt](

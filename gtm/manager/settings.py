@@ -200,7 +200,8 @@ class DnsSettings(SettingsPart):
 
     def server_options(self, process_name: str) -> ServerOptions:
         """Return the DNS worker options for the process called `process_name`."""
-        cookies = self.cookies.model_dump() | {"secret_files": tuple(map(str, self.cookies.secret_files))}
+        cookies = self.cookies.model_dump()
+        cookies["secret_files"] = tuple(map(str, self.cookies.secret_files))
         tcp = self.tcp
         return ServerOptions(
             nsid=process_name if self.nsid is None else self.nsid,

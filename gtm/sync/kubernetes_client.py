@@ -15,7 +15,6 @@ from gtm.kubernetes.client import (
     CONFLICT,
     JSON,
     NOT_FOUND,
-    Decoded,
     KubernetesApi,
     KubernetesApiError,
     watch_path,
@@ -130,7 +129,7 @@ class _SubclassAdapter(KubernetesApi):
         super().__init__(None)
         self._cluster = cluster_client
 
-    async def send(
+    async def send[Decoded](
         self, method: str, path: str, response_type: type[Decoded], body: object = None, **_: str
     ) -> Decoded:
         try:

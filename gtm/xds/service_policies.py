@@ -47,7 +47,7 @@ from gtm.policy.index.by_kind import DocumentsByKind
 from gtm.policy.index.hosts import index_service_hosts
 from gtm.policy.index.port_owners import conflicting_ports, listeners_with_shadowed_sni, port_owners
 from gtm.policy.translate.authorization import (
-    SelectingDocumentT,
+    SelectingDocument,
     by_target,
     ingress_gateway_security,
     security_of,
@@ -283,9 +283,9 @@ def _index_policies(
     )
 
 
-def _index_security_resources(
-    policy_class: type[SelectingDocumentT], by_kind: DocumentsByKind, memo: Memo
-) -> tuple[Index[GlobalService, SelectingDocumentT], list[SelectingDocumentT]]:
+def _index_security_resources[Policy: SelectingDocument](
+    policy_class: type[Policy], by_kind: DocumentsByKind, memo: Memo
+) -> tuple[Index[GlobalService, Policy], list[Policy]]:
     documents, name = by_kind.by_key(policy_class), policy_class.__name__
     index = memo.call(
         name, by_target, documents, memo.map_items(selector_index_keys, documents, cache_name=name)
@@ -293,7 +293,7 @@ def _index_security_resources(
     return index, sort_by_rank(memo.map_items(_if_for_ingress_gateway, documents, cache_name=name))
 
 
-def _if_for_ingress_gateway(policy: SelectingDocumentT) -> SelectingDocumentT | None:
+def _if_for_ingress_gateway[Policy: SelectingDocument](policy: Policy) -> Policy | None:
     return policy if selects_ingress_gateway(policy) else None
 
 

@@ -62,7 +62,7 @@ cp -u "$("$here/../../.venv/bin/python" -c 'import envoy; print(envoy.__path__[0
 cp "$here/runc" context/bin/ && cp "$here/network.py" context/network
 
 source=$(cd "$here/tools" && go mod download -json sigs.k8s.io/kind@v0.31.0 | jq -r .Dir)
-cp -rT --no-preserve=mode "$source/images/base/files" context/node
+cp -RT --no-preserve=mode "$source/images/base/files" context/node
 mkdir -p context/node/kind/manifests
 echo "v$kubernetes" >context/node/kind/version
 # manifest FILE: prints the manifest in one of kind's Go files, with the names of the images built here.

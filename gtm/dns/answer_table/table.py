@@ -9,7 +9,7 @@ has few imports, so that workers start quickly.
 import hashlib
 import struct
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Self
+from typing import TYPE_CHECKING, Any, Self
 
 import msgspec
 
@@ -346,12 +346,14 @@ class AnswerTable:
 def _with_lazy_nodes(raw: _RawTableBody) -> TableBody:
     """Wrap the body so that its nodes are decoded on demand."""
     zones = {
-        key: ZoneTable(
-            **(msgspec.structs.asdict(zone) | {"nodes": LazyDict(zone.nodes, _NODE_DECODER.decode)})
-        )
+        key: ZoneTable(**_fields(zone, nodes=LazyDict(zone.nodes, _NODE_DECODER.decode)))
         for key, zone in raw.zones.items()
     }
-    return TableBody(**(msgspec.structs.asdict(raw) | {"zones": zones}))
+    return TableBody(**_fields(raw, zones=zones))
+
+
+def _fields(struct: msgspec.Struct, **replaced: object) -> dict[str, Any]:
+    return msgspec.structs.asdict(struct) | replaced
 
 
 def _soa(zone: ZoneTable, serial: int) -> Rrset:

@@ -8,7 +8,7 @@ the keys that the function looked up.
 from collections.abc import Callable, Hashable, Mapping, Sequence
 from itertools import compress, count, repeat
 from operator import is_, is_not
-from typing import NamedTuple, TypeVarTuple, cast
+from typing import NamedTuple, cast
 
 from gtm.model.document_base import Part
 from gtm.policy.incremental.tracking import (
@@ -18,7 +18,6 @@ from gtm.policy.incremental.tracking import (
     track_lookups,
 )
 
-FunctionArguments = TypeVarTuple("FunctionArguments")
 _LastCallByFunctionAndName = dict[tuple[object, Hashable], tuple[tuple[object, ...], object]]
 _ABSENT = object()
 
@@ -46,7 +45,7 @@ class Memo:
         """Return the memo for the next translation."""
         return Memo(self._calls)
 
-    def call_nested[Result](
+    def call_nested[Result, *FunctionArguments](
         self, function: Callable[[Memo, *FunctionArguments], Result], *arguments: *FunctionArguments
     ) -> Result:
         """Like `call`, but pass the function its own memo, which is kept even while the result is cached."""
@@ -57,7 +56,7 @@ class Memo:
         self._calls[function, None] = arguments, cached[1]
         return cast("tuple[Memo, Result]", cached[1])[1]
 
-    def call[Result](
+    def call[Result, *FunctionArguments](
         self,
         cache_name: Hashable,
         function: Callable[[*FunctionArguments], Result],
@@ -73,7 +72,7 @@ class Memo:
         self._calls[key] = arguments, result
         return result
 
-    def map_items[Item, Result, Key: Hashable](
+    def map_items[Item, Result, Key: Hashable, *FunctionArguments](
         self,
         function: Callable[[Item, *FunctionArguments], Result | None],
         items: Mapping[Key, Item],
@@ -101,7 +100,7 @@ class Memo:
         self._calls[function, cache_name] = flat_arguments, state
         return cast("Mapping[Key, Result]", state.result_by_item)
 
-    def map_grouped[Item, GroupKeyT: Hashable, Result, Key: Hashable](
+    def map_grouped[Item, GroupKeyT: Hashable, Result, Key: Hashable, *FunctionArguments](
         self,
         function: Callable[[Item, *FunctionArguments], Mapping[GroupKeyT, Result]],
         items: Mapping[Key, Item],

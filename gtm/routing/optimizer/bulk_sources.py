@@ -195,7 +195,7 @@ def group_uniform_sources(
         cluster_indexes_by_cost=columns_by_cost(
             np.where(forbidden, UNLIMITED, group_costs) if local_only else group_costs
         ),
-        usable_count_per_source=(len(in_rotation) - forbidden.sum(axis=1)).tolist(),
+        usable_count_per_source=(len(in_rotation) - np.count_nonzero(forbidden, axis=1)).tolist(),
         fallback_table=fallback_table_for(list(in_rotation), fleet),
         excluded_by_access={
             access: {

@@ -58,7 +58,9 @@ class _Arcs:
             self._settled_flows[source_rows, cluster_columns],
             self._soft_caps[source_rows, cluster_columns],
         )
-        return np.where(flow < settled, settled - flow, np.where(flow < soft_cap, soft_cap - flow, INFINITE))
+        until_cap: IntMatrix = np.where(flow < soft_cap, soft_cap - flow, INFINITE)
+        room: IntMatrix = np.where(flow < settled, settled - flow, until_cap)
+        return room
 
     def movable(self, source: int, from_column: int, to_column: int) -> int:
         """Return how many units a source can move between two clusters before the move's unit cost rises."""

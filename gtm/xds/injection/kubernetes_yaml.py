@@ -33,7 +33,7 @@ class _Loader(Composer, SafeConstructor, Resolver):
         self.peek_event = parser.peek_event
         self.get_event = parser.get_event
 
-    def compose_node(self, parent: yaml.Node | None, index: int) -> yaml.Node | None:
+    def compose_node(self, parent: yaml.Node | None, index: yaml.Node | int | None) -> yaml.Node:
         event = self.peek_event()
         if not isinstance(event, yaml.AliasEvent):
             self.anchors.pop(event.anchor, None)  # An anchor may be defined again.
@@ -59,7 +59,7 @@ class _Loader(Composer, SafeConstructor, Resolver):
                 entries[(key.tag, key.value) if isinstance(key, yaml.ScalarNode) else key] = key, value
         node.value = list(entries.values())
 
-    def resolve(self, kind: type[yaml.Node], value: str | None, implicit: Any) -> str:
+    def resolve(self, kind: type[yaml.Node], value: object, implicit: Any) -> str:
         resolve_as_yaml: Callable[..., str] = super().resolve
         tag = resolve_as_yaml(kind, value, implicit)
         is_plain_string = kind is yaml.ScalarNode and implicit[0] and tag == f"{_TAG}str"

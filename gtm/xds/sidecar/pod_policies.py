@@ -50,13 +50,12 @@ def build_pod_policies(
         rbac = build_network_rbac(admitting(callers))
         return rbac.matcher.SerializeToString(deterministic=True)
 
-    serialised = tuple(
-        PodPolicy(
-            **msgspec.structs.asdict(policy)
-            | {"callers_by_port": {port: serialise(each) for port, each in policy.callers_by_port.items()}}
-        )
-        for policy in policies
-    )
+    def serialise_policy(policy: PodPolicy[AccessCondition]) -> PodPolicy[bytes]:
+        fields = msgspec.structs.asdict(policy)
+        fields["callers_by_port"] = {port: serialise(each) for port, each in policy.callers_by_port.items()}
+        return PodPolicy(**fields)
+
+    serialised = tuple(map(serialise_policy, policies))
     body = msgspec.json.encode(PodPolicies(serialised, tuple(sorted(observed_services))))
     return pack_resources(_NAME, [make_resource(SIDECAR, _NAME, BytesValue(value=body))])
 

@@ -20,7 +20,7 @@ from gtm.model.interception import ExportedKubernetesService
 from gtm.model.multicluster_service import ExportConflict
 from gtm.model.process_alert import AlertKind, ProcessAlert
 from gtm.runtime.waiting import wait_for_event
-from gtm_agent.kubernetes.core_types import EndpointSlice, KubeObjectT, KubeService
+from gtm_agent.kubernetes.core_types import EndpointSlice, KubeService
 from gtm_agent.kubernetes.events import KubeEventSubject
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeListenerSet, KubeRoute
 from gtm_agent.kubernetes.service_export import ServiceExport
@@ -283,7 +283,7 @@ class KubernetesSource:
             await pods.listed.wait()
             pods_listed.set()
 
-    def _informer(
+    def _informer[KubeObjectT: KubernetesObject](
         self,
         resource: WatchedResource[KubeObjectT],
         apply_changes: Callable[[Iterable[ObjectChange[KubeObjectT]]], None],

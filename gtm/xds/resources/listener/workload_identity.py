@@ -43,7 +43,7 @@ PEER_HEADER = "x-gtm-peer"
 ADDRESS_KEY = "address"
 """The metadata key of the address and port that an intercepted caller dialled."""
 
-type _Rule = header_to_metadata_pb2.Config.Rule
+_Rule = header_to_metadata_pb2.Config.Rule
 _OVERWRITE = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
 _PEER = "%DOWNSTREAM_PEER_URI_SAN%"
 _DOMAIN, _PATH = "spiffe://[a-z0-9._-]+", "(?:/[A-Za-z0-9._-]+)+"

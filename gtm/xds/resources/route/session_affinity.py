@@ -21,7 +21,7 @@ from gtm.xds.resources.http_filters.feature import ALL_LISTENERS, HostContext, H
 from gtm.xds.resources.names import AFFINITY_HEADER
 from gtm.xds.resources.route import route_actions
 
-type _Hash = parts.RouteAction.HashPolicy
+_Hash = parts.RouteAction.HashPolicy
 _Append = base_pb2.HeaderValueOption
 type _Target = parts.Route | parts.WeightedCluster.ClusterWeight
 _CONTROL = re.compile(r"[\x00-\x1f\x7f]")
