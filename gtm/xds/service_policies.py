@@ -21,6 +21,7 @@ from gtm.model.document import (
     PeerAuthentication,
     ReferenceGrant,
     RequestAuthentication,
+    SelectingDocument,
     ServiceEntry,
     TCPRoute,
     Telemetry,
@@ -47,7 +48,6 @@ from gtm.policy.index.by_kind import DocumentsByKind
 from gtm.policy.index.hosts import index_service_hosts
 from gtm.policy.index.port_owners import conflicting_ports, listeners_with_shadowed_sni, port_owners
 from gtm.policy.translate.authorization import (
-    SelectingDocument,
     by_target,
     ingress_gateway_security,
     security_of,

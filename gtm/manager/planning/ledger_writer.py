@@ -138,10 +138,9 @@ class LedgerWriter:
         self.offer(next_writes)
 
     async def _try_commit(self, transaction: Sequence[_EncodedWrite]) -> str:
-        result = "failed"
-        with log_and_suppress("fact_not_recorded", key=transaction[0].write.key):
+        with log_and_suppress("fact_not_recorded", key=transaction[0].write.key) as outcome:
             result = await self._commit(transaction)
-        return result
+        return "failed" if outcome.error else result
 
     async def _commit(self, transaction: Sequence[_EncodedWrite]) -> str:
         compares = dict.fromkeys(compare for write, _ in transaction for compare in write.compares)
