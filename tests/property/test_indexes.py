@@ -7,7 +7,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from gtm.model.document import AuthorizationPolicy, DestinationRule, EnvoyFilter, GlobalService
-from gtm.model.document.index import Index, IndexSubject, Item
+from gtm.model.document.index import Index
 from gtm.model.document.istio.destination_rule import host_match_rank, index_rules_by_host, rules_for
 from gtm.model.document.istio.mixer_quota import QuotaSpecBinding
 from gtm.model.document_base import DocumentBase
@@ -48,7 +48,7 @@ SERVICES = _some(
 )
 
 
-def _check(
+def _check[IndexSubject, Item](
     index: Index[IndexSubject, Item],
     subjects: list[IndexSubject],
     items: list[Item],

@@ -13,7 +13,7 @@ import pytest
 from prometheus_client import CollectorRegistry
 from structlog.testing import capture_logs
 
-from gtm.kubernetes.client import NOT_FOUND, Decoded, KubernetesApi, KubernetesApiError
+from gtm.kubernetes.client import NOT_FOUND, KubernetesApi, KubernetesApiError
 from gtm.kubernetes.informer import Informer, InformerMetrics, InformerState, WatchedResource
 from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from tests.support.waiting import until
