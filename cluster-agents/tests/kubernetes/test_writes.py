@@ -8,7 +8,7 @@ import msgspec
 import pytest
 from prometheus_client import CollectorRegistry
 
-from gtm.kubernetes.client import CONFLICT, NOT_FOUND, Decoded, KubernetesApi, KubernetesApiError
+from gtm.kubernetes.client import CONFLICT, NOT_FOUND, KubernetesApi, KubernetesApiError
 from gtm.kubernetes.objects import ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm_agent.kubernetes.core_types import KubeService
@@ -31,7 +31,7 @@ class Api(KubernetesApi):
         self.made = 0
         self.written: list[Tree] = []
 
-    async def send(
+    async def send[Decoded](
         self,
         method: str,
         path: str,

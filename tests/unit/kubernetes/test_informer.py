@@ -27,7 +27,7 @@ class Api(KubernetesApi):
         self.served = served
         self.names = ["web"]
 
-    async def send(
+    async def send[Decoded](
         self, method: str, path: str, response_type: type[Decoded], body: Any = None, **_: object
     ) -> Decoded:
         self._find(path)

@@ -8,7 +8,7 @@ from gtm.kubernetes.objects import ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm.model.report import Exposure, Served
 from gtm_agent.health.summary import evaluate_endpoints, summarize
-from gtm_agent.kubernetes.core_types import EndpointSlice, KubeObjectT, KubeService
+from gtm_agent.kubernetes.core_types import EndpointSlice, KubeService
 from gtm_agent.kubernetes.ingress_types import Ingress, KubeGateway, KubeRoute
 from gtm_agent.kubernetes.service_export import ServiceExport
 from gtm_agent.services import DiscoveredService, EndpointProbeStatus, LoadBalancerAddress, ProbeKind
@@ -24,7 +24,7 @@ def meta(name: str, labels: Tree | None = None, namespace: str = "shop", **other
     return {"namespace": namespace, "name": name, "labels": labels, "creationTimestamp": MADE} | others
 
 
-def change(tree: Tree, kind: type[KubeObjectT]) -> ObjectChange[KubeObjectT]:
+def change[KubeObjectT](tree: Tree, kind: type[KubeObjectT]) -> ObjectChange[KubeObjectT]:
     found = msgspec.convert(tree, kind)
     return ObjectChange(found.metadata.key, found)
 
