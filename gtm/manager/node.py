@@ -169,7 +169,8 @@ class PlanningNode[NodeSettings: ManagerSettings | StandaloneSettings](ABC):
         now = time.monotonic()
         if self._follower.connected and "planning" not in self.supervisor.failing_essential_tasks:
             self._state_current_at_s = now
-        return now - self._state_current_at_s
+        # An outage begins some seconds before a request fails.
+        return max(now - self._state_current_at_s, self.store.silent_s())
 
     def has_caught_up(self, revision: int) -> bool:
         """Also true while planning fails, which must not block the change that fixes it."""

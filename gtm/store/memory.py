@@ -137,6 +137,9 @@ class MemoryStore:
         self._require_reachable()
         return ()
 
+    def silent_s(self) -> float:
+        return 0.0
+
     def reachable(self) -> bool:
         return not (self._interrupted or self._closed)
 

@@ -178,6 +178,10 @@ class Store(Protocol):
         """Return whether the last request to the store succeeded."""
         ...
 
+    def silent_s(self) -> float:
+        """Return the seconds since the last response of a store that has become unreachable, or else 0."""
+        ...
+
     async def close(self) -> None:
         """Close the connections and end all `follow` generators. Idempotent."""
         ...

@@ -15,6 +15,8 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
+from gtm.runtime.files.web_pki import web_pki_context
+
 Answer = Callable[[asyncio.StreamWriter], Awaitable[None]]
 HOST = "localhost"
 
@@ -81,7 +83,7 @@ class WebPki:
 
     def client(self) -> ssl.SSLContext:
         """Return a client TLS context that trusts only this CA."""
-        return ssl.create_default_context(cafile=str(self.ca_certificate))
+        return web_pki_context(self.ca_certificate)
 
 
 def make_web_pki(directory: Path, host: str = HOST) -> WebPki:

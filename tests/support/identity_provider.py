@@ -44,7 +44,7 @@ class Provider:
         } | claims
         algorithm = "ES256" if isinstance(key, ec.EllipticCurvePrivateKey) else "RS256"
         shown = {name: value for name, value in body.items() if value is not None}
-        return jwt.encode(shown, key, algorithm, headers={"kid": kid})
+        return jwt.encode(shown, jwt.Key.load(key, algorithm), algorithm, headers={"kid": kid})
 
     async def _discovery(self, _request: web.Request) -> web.Response:
         return web.json_response({"issuer": self.issuer, "jwks_uri": f"{self.issuer}/keys"})

@@ -77,8 +77,6 @@ async def read_body[RequestBodyT: msgspec.Struct](
         return msgspec.json.decode(await request.read(), type=model)
     except msgspec.DecodeError as error:
         raise ConfigError([f"{request.method} {request.path}: body: {error}"]) from error
-    except UnicodeDecodeError as error:
-        raise ConfigError([f"{request.method} {request.path}: body: is not valid UTF-8"]) from error
     except RecursionError as error:
         raise ConfigError([f"{request.method} {request.path}: body: is nested too deeply"]) from error
 

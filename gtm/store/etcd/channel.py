@@ -9,6 +9,7 @@ unhealthy.
 """
 
 import asyncio
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -187,6 +188,7 @@ class EtcdChannelPool:
         self._close_tasks: set[asyncio.Task[None]] = set()
         self._closed = False
         self.reachable = False
+        self.responded_at_s: float | None = None
 
     def get_channel(self, channel_purpose: str, endpoint_index: int | None = None) -> EtcdChannel:
         """Return the `requests`, `watch` or `health` channel to an endpoint, by default the preferred one.
@@ -220,6 +222,8 @@ class EtcdChannelPool:
     def record_reachability(self, is_reachable: bool) -> None:
         """Record whether the last request succeeded."""
         self.reachable = is_reachable
+        if is_reachable:
+            self.responded_at_s = time.monotonic()
         self.metrics.reachable.set(is_reachable)
 
     async def metadata(self) -> tuple[tuple[str, str], ...]:

@@ -6,6 +6,7 @@ replacement, followers get a new Listing.
 """
 
 import asyncio
+import time
 from collections.abc import AsyncGenerator, Sequence
 from contextlib import aclosing
 from dataclasses import replace
@@ -209,6 +210,10 @@ class EtcdStore:
 
     def reachable(self) -> bool:
         return self._pool.reachable and not self._closed.is_set()
+
+    def silent_s(self) -> float:
+        responded_at_s = self._pool.responded_at_s
+        return 0.0 if self._pool.reachable or responded_at_s is None else time.monotonic() - responded_at_s
 
     async def close(self) -> None:
         self._closed.set()

@@ -200,7 +200,10 @@ async def test_a_running_process_never_stops_answering(stage: Stage) -> None:
         await stage.until_resolved(node)
         await line.first()
         await stage.etcd.members[0].kill()
+        killed_at_s = time.monotonic()
         await until_answered(lambda: _is_cut_off(stage, "m1"))
+        outage_s = time.monotonic() - killed_at_s
+        assert (await stage.ask(node))["state_age_s"] >= outage_s - 1
 
         async def old() -> bool:
             assert addresses(await stage.resolve(node))

@@ -261,6 +261,11 @@ def _stranded_services(
             continue
         choices = {frozenset(clusters_of(route)) for route in service.routes}
         usable = frozenset[str]().union(*choices)
+        if usable and not any(each.healthy or each.degraded for each in service.clusters.values()):
+            # The routes of a service that fails open name clusters that do not work.
+            for cluster in service.clusters.keys() & site_of.keys():
+                stranded[site_of[cluster]][name] = Readiness.NOT_READY, f"{name} has no healthy endpoint"
+            continue
         for site in {site_of[cluster] for cluster in usable}:
             others = {cluster for cluster in usable if site_of[cluster] != site}
             remaining = [choice & others for choice in choices if not choice <= others]

@@ -81,7 +81,8 @@ async def test_no_token_chooses_a_weaker_proof(provider: Provider) -> None:
     judge, good = verifier(provider), provider.token()
     claims = jwt.decode(good, options={"verify_signature": False})
     unsigned = jwt.encode(claims, None, "none", headers={"kid": "k1"})
-    by_public_key = jwt.encode(claims, "a secret of thirty-two characters", "HS256", headers={"kid": "k1"})
+    secret = jwt.Key.load("a secret of thirty-two characters", "HS256")
+    by_public_key = jwt.encode(claims, secret, "HS256", headers={"kid": "k1"})
     head, body, signature = good.split(".")
     stranger = Provider()
     stranger.issuer = provider.issuer
@@ -123,7 +124,9 @@ async def test_keys_are_followed_and_kept_while_the_provider_is_away(provider: P
     provider.broken = False
     del provider.keys["k1"]
     asked = provider.asked
-    unknown = jwt.encode({"sub": "x"}, provider.keys["k2"], "ES256", headers={"kid": "k9"})
+    unknown = jwt.encode(
+        {"sub": "x"}, jwt.Key.load(provider.keys["k2"], "ES256"), "ES256", headers={"kid": "k9"}
+    )
     for _ in range(3):
         with pytest.raises(Unauthenticated, match="doesn't publish"):
             await judge.verify(unknown, 4 * later + REFRESH_S)

@@ -30,7 +30,10 @@ class Change(msgspec.Struct):
 
 @pytest.mark.parametrize(
     ("body", "problem"),
-    [(b'{"reason": "\xff"}', "is not valid UTF-8"), (b'{"other": ' + b"[" * 200_000, "is nested too deeply")],
+    [
+        (b'{"reason": "\xff"}', "Invalid UTF-8 encoded string"),
+        (b'{"other": ' + b"[" * 200_000, "is nested too deeply"),
+    ],
     ids=["not-utf-8", "nested"],
 )
 async def test_a_body_that_cannot_be_decoded_gets_400(body: bytes, problem: str) -> None:

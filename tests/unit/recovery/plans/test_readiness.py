@@ -255,3 +255,10 @@ def test_a_forecast_says_nothing_about_dns_for_a_database_without_hosts(lost, ha
     outcomes = " ".join(text for text in forecast["outcomes"] if text.startswith("shop/db "))
     assert "DNS" not in outcomes
     assert bool(outcomes) == has_outage
+
+
+def test_no_site_can_be_lost_while_a_service_is_down_everywhere():
+    down = restore_world(without_plan(), web("eu", 2, 0) | web("us", 2, 0))
+    reason = "shop/web has no healthy endpoint"
+    assert {site.site: reason in site.reasons for site in status(down).sites} == {"eu": True, "us": True}
+    assert reason not in str(status(restore_world(down, web("us", 2, 2))))
