@@ -17,9 +17,10 @@ import (
 	"os"
 
 	"sigs.k8s.io/external-dns/endpoint"
+	"sigs.k8s.io/external-dns/pkg/apis/externaldns"
 	"sigs.k8s.io/external-dns/plan"
 	"sigs.k8s.io/external-dns/provider/inmemory"
-	"sigs.k8s.io/external-dns/registry"
+	"sigs.k8s.io/external-dns/registry/txt"
 )
 
 type objectList struct {
@@ -37,7 +38,7 @@ func check(err error) {
 func main() {
 	ctx, types := context.Background(), []string{"A", "AAAA", "CNAME"}
 	provider := inmemory.NewInMemoryProvider(inmemory.InMemoryInitZones(os.Args[1:2]))
-	owners, err := registry.NewTXTRegistry(provider, "", "", "test", 0, "", types, nil, false, nil)
+	owners, err := txt.New(&externaldns.Config{TXTOwnerID: "test", ManagedDNSRecordTypes: types}, provider)
 	check(err)
 	input, output := json.NewDecoder(os.Stdin), json.NewEncoder(os.Stdout)
 	for {

@@ -36,7 +36,7 @@ func (sharedView) ID(*core.Node) string { return view }
 func runServer(streams int) {
 	acks := make(chan struct{}, streams)
 	callbacks := server.CallbackFuncs{
-		StreamDeltaRequestFunc: func(_ int64, request *discovery.DeltaDiscoveryRequest) error {
+		StreamDeltaRequestFunc: func(_ context.Context, _ int64, request *discovery.DeltaDiscoveryRequest) error {
 			if request.TypeUrl == resource.EndpointType && request.ResponseNonce != "" {
 				acks <- struct{}{}
 			}

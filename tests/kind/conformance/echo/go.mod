@@ -1,7 +1,7 @@
 // The programs of the suite's echo-advanced image, which is Istio's test application.
 module gtm.internal/tests/kind/conformance/echo
 
-go 1.26.0
+go 1.27.0
 
 tool (
 	istio.io/istio/pkg/test/echo/cmd/client
