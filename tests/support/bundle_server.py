@@ -15,8 +15,6 @@ from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
 from cryptography.x509.oid import NameOID
 
-from gtm.runtime.files.web_pki import web_pki_context
-
 Answer = Callable[[asyncio.StreamWriter], Awaitable[None]]
 HOST = "localhost"
 
@@ -83,7 +81,7 @@ class WebPki:
 
     def client(self) -> ssl.SSLContext:
         """Return a client TLS context that trusts only this CA."""
-        return web_pki_context(self.ca_certificate)
+        return ssl.create_default_context(cafile=str(self.ca_certificate))
 
 
 def make_web_pki(directory: Path, host: str = HOST) -> WebPki:
@@ -91,8 +89,11 @@ def make_web_pki(directory: Path, host: str = HOST) -> WebPki:
     directory.mkdir(parents=True)
     root_key, key = (ec.generate_private_key(ec.SECP256R1()) for _ in range(2))
     root_name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, "web root")])
-    root = _builder(root_name, root_name, root_key, ca=True).sign(root_key, hashes.SHA256())
-    leaf = _builder(x509.Name([]), root_name, key, ca=False)
+    signs_certificates = x509.KeyUsage(False, False, False, False, False, True, True, False, False)
+    root = _builder(root_name, root_name, root_key, ca=True).add_extension(signs_certificates, critical=True)
+    root = root.sign(root_key, hashes.SHA256())
+    root_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(root_key.public_key())
+    leaf = _builder(x509.Name([]), root_name, key, ca=False).add_extension(root_id, critical=False)
     leaf = leaf.add_extension(x509.SubjectAlternativeName([x509.DNSName(host)]), critical=True)
     pki = WebPki(directory / "root.pem", directory / "web.pem", directory / "web.key")
     pki.ca_certificate.write_bytes(root.public_bytes(Encoding.PEM))
@@ -114,4 +115,5 @@ def _builder(
         .not_valid_before(now - timedelta(minutes=5))
         .not_valid_after(now + timedelta(hours=2))
         .add_extension(x509.BasicConstraints(ca=ca, path_length=None), critical=True)
+        .add_extension(x509.SubjectKeyIdentifier.from_public_key(key.public_key()), critical=False)
     )

@@ -167,7 +167,9 @@ def forge(ca_directory: Path, leaf: Leaf) -> tuple[bytes, bytes]:
     issuer_key = load_pem_private_key((ca_directory / "intermediate.key").read_bytes(), password=None)
     assert isinstance(issuer_key, ec.EllipticCurvePrivateKey)
     key = ec.generate_private_key(ec.SECP256R1())
-    certificate = _unsigned(leaf, key).issuer_name(issuer.subject).sign(issuer_key, hashes.SHA256())
+    issuer_id = x509.AuthorityKeyIdentifier.from_issuer_public_key(issuer_key.public_key())
+    builder = _unsigned(leaf, key).issuer_name(issuer.subject).add_extension(issuer_id, critical=False)
+    certificate = builder.sign(issuer_key, hashes.SHA256())
     return (
         certificate.public_bytes(Encoding.PEM) + issuer_pem,
         key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, NoEncryption()),
