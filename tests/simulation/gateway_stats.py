@@ -7,7 +7,6 @@ An attempt counts when it ends, or when it has waited 4 s for a response. A fail
 import math
 from collections import Counter, defaultdict
 from functools import lru_cache
-from statistics import NormalDist
 
 import numpy as np
 
@@ -27,8 +26,10 @@ _LATENCY_SPREAD = 0.4
 
 @lru_cache(maxsize=4096)
 def _latency_shape(median_ms):
-    logs = NormalDist(math.log(median_ms), _LATENCY_SPREAD)
-    return np.diff([0.0, *(logs.cdf(math.log(bound)) for bound in LATENCY_BOUNDS_MS), 1.0])
+    """A log-normal distribution. The recorded runs depend on its exact zeros, which draw no random number."""
+    scale = _LATENCY_SPREAD * math.sqrt(2)
+    below = (0.5 * (1 + math.erf((math.log(ms) - math.log(median_ms)) / scale)) for ms in LATENCY_BOUNDS_MS)
+    return np.diff([0.0, *below, 1.0])
 
 
 def load_report(rates, attempts=(), interval_s=INTERVAL_S):

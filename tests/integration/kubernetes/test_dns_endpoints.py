@@ -188,7 +188,8 @@ async def test_drift_is_repaired_and_other_tools_metadata_is_kept(cluster, kubec
     wanted = (await objects(cluster))[WEB]["spec"]
     await cluster.patch(f"{COLLECTION}/{WEB}", {"metadata": {"labels": {"team": "x"}}})
     assert (await publish(target(kubeconfig), BOTH)).changes == ()
-    await cluster.patch(f"{COLLECTION}/{WEB}", {"spec": {"endpoints": [{"dnsName": "x.example.com"}]}})
+    other = {"dnsName": "x.example.com", "recordType": "A", "targets": ["192.0.2.1"]}
+    await cluster.patch(f"{COLLECTION}/{WEB}", {"spec": {"endpoints": [other]}})
     await publish(target(kubeconfig, labels={"zone": "a"}), BOTH)
     found = (await objects(cluster))[WEB]
     assert found["spec"] == wanted
