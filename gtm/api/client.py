@@ -25,6 +25,10 @@ from gtm.model.expiry import CLOCK_ADVICE, RENEW_ADVICE
 from gtm.recovery.switchover.messages import SwitchoverRequest
 from gtm.runtime.files.encoding import read_text
 from gtm.runtime.retry import Backoff, parse_retry_after
+lazy from gtm.identity.mtls.ssl_context import bundle_client_context, client_ssl_context
+lazy from gtm.identity.sources.svid_files import IdentityFiles
+lazy from gtm.identity.spiffe_id import DNS, MANAGER
+lazy from gtm.identity.svid import BUNDLE_FILE
 
 REQUEST_TIMEOUT_S = 30.0
 """The default timeout for one request."""
@@ -341,12 +345,6 @@ _NEVER_CONNECTED = (
 
 
 def _tls_context(identity: Path, *, has_token: bool) -> ssl.SSLContext:
-    # lazy: a client of a local `gtm up` needs no certificate code
-    from gtm.identity.mtls.ssl_context import bundle_client_context, client_ssl_context
-    from gtm.identity.sources.svid_files import IdentityFiles
-    from gtm.identity.spiffe_id import DNS, MANAGER
-    from gtm.identity.svid import BUNDLE_FILE
-
     if has_token:
         return bundle_client_context(identity / BUNDLE_FILE, MANAGER, DNS)
     return client_ssl_context(IdentityFiles(identity))

@@ -14,6 +14,8 @@ from gtm.cli.output import print_stderr
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.encoding import decode_text
 from gtm.settings.yaml_parser import MAX_BYTES, Raw, parse_yaml_or_json
+lazy from gtm.model.document import KINDS
+lazy from gtm.model.document_base import NamespacedBase
 
 SEPARATOR = "\n---\n"
 _SUFFIXES = (".yaml", ".yml", ".json")
@@ -40,9 +42,6 @@ DefaultNamespaceOption = Annotated[
 
 def is_namespaced(kind: str) -> bool:
     """Return whether resources of this kind have a namespace. False for an unknown kind."""
-    from gtm.model.document import KINDS
-    from gtm.model.document_base import NamespacedBase
-
     return kind in KINDS and issubclass(KINDS[kind], NamespacedBase)
 
 

@@ -11,7 +11,7 @@ from enum import StrEnum
 from functools import partial, wraps
 from inspect import signature
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Any, Concatenate, NoReturn
+from typing import Annotated, Any, Concatenate, NoReturn
 
 import msgspec
 import typer
@@ -20,6 +20,7 @@ from rich.console import Console, ConsoleOptions, RenderResult
 from rich.segment import Segment
 from rich.table import Table
 from rich.text import Text
+lazy import yaml
 
 from gtm.cli.terminal import TextConsole, write_rendered
 from gtm.lab.context import default_lab_dir, read_context
@@ -34,9 +35,11 @@ from gtm.standalone.discovery import (
     single_instance,
 )
 from gtm.standalone.orphans import describe_orphaned_workers
-
-if TYPE_CHECKING:
-    from gtm.api.client import ApiClient
+lazy from gtm.api.client import ApiClient, ApiUnreachable
+lazy from gtm.installer.connection import FleetClient
+lazy from gtm.installer.saved_fleet import load_saved_fleet
+lazy from gtm.manager.break_glass import BreakGlassClient
+lazy from gtm.model.syntax.quantity import parse_duration
 
 EXIT_FAILED = 1
 EXIT_USAGE = 2
@@ -116,8 +119,6 @@ def api_client(
 
     Raises ConfigError. With `break_glass`, the API runs in this process against the etcd that GTM_ETCD names.
     """
-    from gtm.api.client import ApiClient  # lazy: offline commands need no HTTP client
-
     if break_glass:
         return _break_glass_client(identity_dir)
     addresses: list[str] = [dial_address("--api", text) for text in split_addresses(api_addresses)]
@@ -148,8 +149,6 @@ def _saved_fleet_hints() -> list[str]:
     """GTM_API may still name a manager at a lost site."""
     if not os.environ.get("GTM_API"):
         return []
-    from gtm.installer.saved_fleet import load_saved_fleet  # lazy: only a failed command needs it
-
     try:
         fleet = load_saved_fleet()
     except ConfigError:
@@ -158,9 +157,6 @@ def _saved_fleet_hints() -> list[str]:
 
 
 def _saved_fleet_client(identity_dir: Path | None, token_file: Path | None) -> ApiClient | None:
-    from gtm.installer.connection import FleetClient  # lazy: commands with --api need no installer
-    from gtm.installer.saved_fleet import load_saved_fleet
-
     fleet = load_saved_fleet()
     if fleet is None:
         return None
@@ -199,8 +195,6 @@ def local_dns_servers() -> tuple[str, ...]:
 
 
 def _break_glass_client(identity_dir: Path | None) -> ApiClient:
-    from gtm.manager.break_glass import BreakGlassClient  # lazy: it imports the planner
-
     text = os.environ.get("GTM_ETCD", "")
     directory = resolve_identity_dir(identity_dir)
     if not text or directory is None:
@@ -252,8 +246,6 @@ def invalid_value(flag: str) -> Iterator[None]:
 
 def duration_s(flag: str, text: str) -> float:
     """Parse a duration such as 30m. Raises a ConfigError that names the flag."""
-    from gtm.model.syntax.quantity import parse_duration  # lazy: it imports pydantic
-
     with invalid_value(flag):
         return float(parse_duration(text))
 
@@ -281,8 +273,6 @@ def render(value: Any, output: Output, print_table: Callable[[Console], None]) -
         case Output.JSON:
             return escape_controls(msgspec.json.format(msgspec.json.encode(value), indent=2).decode()) + "\n"
         case Output.YAML:
-            import yaml
-
             return yaml.safe_dump(
                 msgspec.to_builtins(value), sort_keys=False, allow_unicode=True, width=_UNWRAPPED_WIDTH
             )
@@ -374,8 +364,6 @@ def print_stderr(line: str) -> None:
 def exit_code(error: BaseException) -> int | None:
     if not isinstance(error, GtmError):
         return None
-    from gtm.api.client import ApiUnreachable
-
     match error:
         case ConfigError():
             return EXIT_USAGE

@@ -21,6 +21,8 @@ from gtm.model.errors import GtmError
 from gtm.model.outage import ClusterChecks
 from gtm.model.syntax.humanize import humanize_duration
 from gtm.model.syntax.printable import escape_controls
+lazy from gtm.api.client import ApiThrottled, ApiUnreachable
+lazy from gtm.runtime.retry import Backoff
 
 if TYPE_CHECKING:
     from gtm.api.client import ApiClient
@@ -51,8 +53,6 @@ async def watch[Value](
     Runs until Ctrl-C or until the reader closes the pipe. It keeps running while the managers are
     unreachable.
     """
-    from gtm.api.client import ApiUnreachable  # lazy: help needs no HTTP client
-
     changed = asyncio.Event()
     previous_lines = dict[str, str]()
     last_error = ""
@@ -80,9 +80,6 @@ async def watch[Value](
 
 async def _listen(client: ApiClient, change_event: asyncio.Event) -> None:
     """Set `change_event` at every event, and about once a second while the event stream is down."""
-    from gtm.api.client import ApiThrottled
-    from gtm.runtime.retry import Backoff
-
     backoff = Backoff(_MIN_INTERVAL_S, _MAX_RETRY_DELAY_S)
     while True:
         retry_after_s = None

@@ -29,6 +29,7 @@ from gtm.runtime.waiting import cancel_and_wait
 from gtm.store import hook_keys, keys
 from gtm.store.codec import Epoch, decode_or_none
 from gtm.store.protocol import Compare, Delete, Entry, Listing, Put, Store, StoreKeyChange
+lazy from gtm.identity.signed_text import sign
 
 if TYPE_CHECKING:
     from gtm.identity.signed_text import SigningIdentity
@@ -181,8 +182,6 @@ class HookOrders:
                 self._own_permits[stored.key] = (permit, expiry_s)
 
     def _sign(self, permit: HookPermit) -> bytes:
-        from gtm.identity.signed_text import sign  # `gtm up` does not load `cryptography`
-
         identity = self._signer()
         if identity is None:
             raise GuardRefused("only a manager can order hooks; point --api at one")

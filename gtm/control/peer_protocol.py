@@ -2,7 +2,7 @@
 """What the API needs from the peers of a `gtm up` node. `gtm.standalone.peers` implements it."""
 
 from collections.abc import Mapping, Sequence
-from typing import TYPE_CHECKING, Protocol, runtime_checkable
+from typing import Protocol, runtime_checkable
 
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes.transactions import Actor
@@ -10,9 +10,7 @@ from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.forwarded_changes import OverrideSelector, PeerOutcome
 from gtm.model.name_servers import NodeStatus
 from gtm.model.override import Override
-
-if TYPE_CHECKING:
-    from gtm.control.drills.repository import DrillRepository
+lazy from gtm.control.drills.repository import DrillRepository
 
 
 class Peers(Protocol):
@@ -65,7 +63,5 @@ def peers_of(manager: object) -> Peers | None:
 
 def drill_repository(manager: Manager) -> DrillRepository:
     """Return the repository through which a drill runs."""
-    from gtm.control.drills.repository import DrillRepository  # Its safety checks import this module.
-
     peers = peers_of(manager)
     return peers.drills if peers else DrillRepository(manager)

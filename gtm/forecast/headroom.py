@@ -4,6 +4,8 @@
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass
 
+lazy import numpy as np
+
 from gtm.forecast.series import Values
 from gtm.health.fleet import view_fleet
 from gtm.model.plan import Route, RoutingPlan, SourceKind
@@ -12,7 +14,6 @@ from gtm.routing.inputs.capacity import endpoint_rates
 from gtm.routing.inputs.demand import demand_of, offered_load
 from gtm.routing.inputs.service import ServiceInputs, all_service_inputs
 from gtm.routing.optimizer.load_cost import load_limits_of
-from gtm.runtime.arrays import np
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,9 +9,10 @@ switching between near equals only adds noise.
 from dataclasses import dataclass
 from functools import cache
 
+lazy import numpy as np
+
 from gtm.forecast.series import DemandSeries, ForecastStepNumbers, Values
 from gtm.forecast.steps import DAY, HOUR, WEEK
-from gtm.runtime.arrays import np
 
 INTERVAL_PERCENT = 80
 """How often the actual value should lie within the interval."""

@@ -4,12 +4,13 @@
 import math
 from collections.abc import Mapping
 
+lazy import numpy as np
+
 from gtm.forecast.headroom import ServiceLoadAndLimits
 from gtm.forecast.models import INTERVAL_PERCENT, DemandPrediction, predict
 from gtm.forecast.results import DemandForecast, ForecastPoint, PredictedOverload
 from gtm.forecast.series import DemandSeries, ForecastStepNumbers, Values
 from gtm.forecast.steps import STEP_S, format_utc_minute, step_at
-from gtm.runtime.arrays import np
 
 
 def steps_between(start_unix_s: float, end_unix_s: float) -> ForecastStepNumbers:

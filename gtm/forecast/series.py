@@ -4,8 +4,10 @@
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+lazy import numpy as np
+
 from gtm.forecast.steps import HISTORY_STEPS, STEP_S
-from gtm.runtime.arrays import FloatArray, IntArray, np
+from gtm.runtime.arrays import FloatArray, IntArray
 
 Values = FloatArray
 ForecastStepNumbers = IntArray

@@ -11,9 +11,9 @@ from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import structlog
+lazy from kubernetes.aio.client import ApiClient, Configuration
 
 from gtm.kubernetes.kubeconfig import (
     ClientConfig,
@@ -24,9 +24,6 @@ from gtm.kubernetes.kubeconfig import (
 )
 from gtm.kubernetes.plugins import CachedCredentialPlugin, open_plugin
 from gtm.runtime.files.pem import load_key_pair
-
-if TYPE_CHECKING:
-    from kubernetes.aio.client import ApiClient
 
 _log = structlog.get_logger()
 
@@ -146,8 +143,6 @@ class Connections:
 
 
 def _open_pool(server: KubernetesApiServer, certificate_and_key: bytes) -> ApiClient:
-    from kubernetes.aio.client import ApiClient, Configuration
-
     configuration = Configuration(
         host=server.url, ca_cert_data=server.ca_pem.decode("ascii", "ignore") or None
     )

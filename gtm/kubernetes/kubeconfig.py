@@ -9,17 +9,16 @@ import base64
 import os
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import msgspec
 import yaml
+lazy from kubernetes.aio.client import Configuration
+lazy from kubernetes.aio.config import ConfigException, load_incluster_config
+lazy from kubernetes.aio.config.kube_config import ConfigNode
 
 from gtm.model.ids import UnixTime
 from gtm.runtime.files.encoding import read_text
 from gtm.runtime.files.pem import read_pem
-
-if TYPE_CHECKING:
-    from kubernetes.aio.config.kube_config import ConfigNode
 
 
 class CredentialsError(OSError):
@@ -107,8 +106,6 @@ def read_kubeconfig_or_in_cluster(
     A reload stays on the context of `previous`, so `kubectl config use-context` cannot move a running process
     to another cluster.
     """
-    from kubernetes.aio.config import ConfigException
-
     try:
         config = (
             _read_kubeconfig(kubeconfig, context_name, previous) if kubeconfig else _read_service_account()
@@ -133,9 +130,6 @@ def bearer_header(token: str) -> str:
 
 
 def _read_service_account() -> ClientConfig:
-    from kubernetes.aio.client import Configuration
-    from kubernetes.aio.config import load_incluster_config
-
     loaded = Configuration()
     load_incluster_config(loaded, try_refresh_token=False)
     token = loaded.api_key["BearerToken"].partition(" ")[2]
@@ -147,8 +141,6 @@ def _read_service_account() -> ClientConfig:
 
 def _merge_files(path_list: Path) -> ConfigNode:
     """Merge the files of a list such as `a:b`. The library's own merger would decode them itself."""
-    from kubernetes.aio.config.kube_config import ConfigNode
-
     paths = [os.path.expanduser(name) for name in str(path_list).split(os.pathsep)]
     files = {path: yaml.safe_load(read_text(Path(path))) for path in paths if os.path.exists(path)}
     if not files:

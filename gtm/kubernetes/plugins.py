@@ -20,6 +20,9 @@ from functools import partial
 import aiohttp
 import msgspec
 import structlog
+lazy from kubernetes.aio.client import Configuration
+lazy from kubernetes.aio.config import ConfigException
+lazy from kubernetes.aio.config.kube_config import KubeConfigLoader
 
 from gtm.kubernetes.kubeconfig import Credential, CredentialsError, ExecConfig, bearer_header
 from gtm.runtime.retry import Backoff
@@ -209,10 +212,6 @@ def _parse_output(output: bytes, api_version: str) -> Credential:
 
 
 async def _run_auth_provider(provider_config: dict[str, object]) -> Credential:
-    from kubernetes.aio.client import Configuration
-    from kubernetes.aio.config import ConfigException
-    from kubernetes.aio.config.kube_config import KubeConfigLoader
-
     kubeconfig = {
         "contexts": [{"name": "only", "context": {"cluster": "only", "user": "only"}}],
         "clusters": [{"name": "only", "cluster": {}}],

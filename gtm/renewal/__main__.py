@@ -20,6 +20,9 @@ from gtm.renewal.signer.client import renew_machine
 from gtm.renewal.tie_breaker_request import TieBreakerHost
 from gtm.runtime.telemetry.log import configure_daemon_logging
 from gtm.store.keys import DEFAULT_PREFIX
+lazy from gtm.kubernetes.client import KubernetesApi
+lazy from gtm.renewal.connections import DirectorySecrets, KubernetesSecrets, open_etcd
+lazy from gtm.store.etcd.channel import EtcdClientConfig
 
 
 def _lifetime(text: str) -> timedelta:
@@ -82,10 +85,6 @@ async def _run_with_signers(directory: Path) -> list[str]:
 async def _run(arguments: argparse.Namespace) -> list[str]:
     if not arguments.etcd_endpoint:
         return await _run_with_signers(arguments.directory)
-    from gtm.kubernetes.client import KubernetesApi  # lazy: signers need no HTTP or gRPC client
-    from gtm.renewal.connections import DirectorySecrets, KubernetesSecrets, open_etcd
-    from gtm.store.etcd.channel import EtcdClientConfig
-
     settings = SecretRenewalSettings(
         ca_secret_name=arguments.ca_secret,
         identity_secret_names=tuple(arguments.identity_secret),

@@ -9,8 +9,10 @@ with convex costs (Ahuja, Magnanti, Orlin: Network Flows, section 14.3).
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+lazy import numpy as np
+
 from gtm.policy.costs.cost_matrix import IntMatrix
-from gtm.runtime.arrays import FloatArray, np
+from gtm.runtime.arrays import FloatArray
 
 UNLIMITED = 1 << 40
 

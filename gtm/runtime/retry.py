@@ -27,6 +27,7 @@ import random
 import time
 from collections.abc import Awaitable, Callable
 from datetime import UTC
+lazy from email.utils import parsedate_to_datetime
 
 # Not imported on first use: a process that retries because it has no file descriptors cannot import.
 import tenacity
@@ -136,8 +137,6 @@ def parse_retry_after(
         return None
     if text.isascii() and text.isdigit():
         return min(float(text), limit_s)
-    from email.utils import parsedate_to_datetime  # slow to import, and HTTP clients have it loaded
-
     try:
         date = parsedate_to_datetime(text)
         due_s = date.replace(tzinfo=date.tzinfo or UTC).timestamp()

@@ -5,6 +5,8 @@ import ipaddress
 from pathlib import Path
 from typing import TYPE_CHECKING, Self
 
+lazy from pydantic_core import core_schema
+
 from gtm.model.syntax.ip_prefix import is_loopback
 
 if TYPE_CHECKING:
@@ -59,8 +61,6 @@ class _HostPort(str):
 
     @classmethod
     def __get_pydantic_core_schema__(cls, source: type[object], handler: GetCoreSchemaHandler) -> CoreSchema:
-        from pydantic_core import core_schema  # lazy: commands check addresses without pydantic
-
         return core_schema.no_info_after_validator_function(cls.check, core_schema.str_schema())
 
 

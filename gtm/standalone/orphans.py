@@ -8,6 +8,8 @@ from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
+lazy from gtm.standalone.state_dir import DATABASE
+
 _WORKER_ARGUMENTS = ["-m", "gtm.dns.worker", "--state-dir"]
 _LISTEN = "--listen="
 
@@ -56,8 +58,6 @@ def _read_worker(proc_dir: Path) -> _DiscoveredDnsWorker | None:
     arguments = os.fsdecode((proc_dir / "cmdline").read_bytes()).split("\0")
     if len(arguments) < 5 or arguments[1:4] != _WORKER_ARGUMENTS:
         return None
-    from gtm.standalone.state_dir import DATABASE  # lazy: it imports the DNS publishers
-
     state_dir = Path(arguments[4]).parent
     if not (state_dir / DATABASE).exists():
         return None

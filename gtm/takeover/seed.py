@@ -23,6 +23,7 @@ from gtm.store.protocol import Entry, Listing, Put
 from gtm.takeover.database import read_database
 from gtm.takeover.lost_sites import clusters_at
 from gtm.takeover.member_state import MemberClient, has_resources, world_of
+lazy from gtm.api.handlers.backup import Backup, plan_restore
 
 _REVISION_BOUND_KEYS = (keys.CONFIRM, keys.NOTIFICATIONS + "head")
 """Their values name revisions, which mean nothing in the new store."""
@@ -43,8 +44,6 @@ async def read_backup(
 
     Raises ConfigError.
     """
-    from gtm.api.handlers.backup import Backup, plan_restore  # lazy: it loads the API and the Envoy builders
-
     try:
         backup = msgspec.json.decode(await asyncio.to_thread(read_text, path), type=Backup)
         epoch, revision = map(int, backup.position.split("."))

@@ -35,6 +35,7 @@ from gtm.takeover.member_state import (
 from gtm.takeover.record import Decision, commit_takeover
 from gtm.takeover.seed import write_seed
 from gtm.takeover.verification import wait_for_processes
+lazy from gtm.takeover._newer_state import read_lost_changes
 
 _SEED_ADVICE = "take over at a site that has its data, or pass --snapshot FILE or --backup FILE"
 
@@ -132,8 +133,6 @@ async def with_lost_changes(plan: TakeoverPlan, processes: Sequence[ProcessState
     }
     plan = replace(plan, replaced_sites=sorted(replaced))
     if plan.world and (replaced or plan.seed):
-        from gtm.takeover._newer_state import read_lost_changes  # lazy: it loads the API's handlers
-
         # A connected process uses this store, and is ahead only by its latest heartbeats.
         cut_off = [
             state

@@ -11,6 +11,7 @@ from gtm.model.ids import DocumentKey
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on
+lazy from gtm.xds.snapshot import build_assignment, prepare_translation
 
 FindingsByIdentity = dict[Hashable, Finding]
 """A problem keeps its identity while other patches and services come and go."""
@@ -48,8 +49,6 @@ def failing_patches(world: World) -> list[tuple[DocumentKey, Finding]]:
 
 def _assignment_findings(world: World) -> Iterator[tuple[Hashable, Finding]]:
     """Clusters differ in endpoints and shares, which no resource can make invalid, so one stands for all."""
-    from gtm.xds.snapshot import build_assignment, prepare_translation
-
     translation = prepare_translation(world, RoutingPlan(position=world.position, plan_time=world.clock))
     cluster = min(world.clusters().keys() & world.gateways.keys() or world.clusters(), default="cluster")
     assignment, errors = build_assignment(translation, cluster, None)

@@ -21,6 +21,8 @@ from gtm.policy.analysis.rules import RULES
 from gtm.policy.finding import Severity, describe_rules, rule_of, sort_by_severity, with_dead_ends_as_errors
 from gtm.policy.load import LoadedManifest, load_manifest_text
 from gtm.policy.multicluster.implicit_services import is_implied
+lazy from gtm.control.diagnostics import reported_state
+lazy from gtm.control.writes.route_coverage import routes_to_fewer_clusters
 
 
 class Analyze(Struct, forbid_unknown_fields=True):
@@ -80,10 +82,6 @@ def analysis_of(world: World, manifest_text: str | None, *, etcd_connected: bool
 
     Errors in `manifest_text` become findings too.
     """
-    # These rules load Envoy's API, which `gtm up` needs for nothing else.
-    from gtm.control.diagnostics import reported_state
-    from gtm.control.writes.route_coverage import routes_to_fewer_clusters
-
     loaded = LoadedManifest([], [], {}) if manifest_text is None else load_manifest_text(manifest_text)
     check_zone_sizes(
         document for document in loaded.documents if world.documents.get(document.key) != document

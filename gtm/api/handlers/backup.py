@@ -38,6 +38,8 @@ from gtm.routing.guards.wait_period import check_wait, override_restore_records
 from gtm.runtime.retry import Backoff
 from gtm.store import codec, keys
 from gtm.store.protocol import Compare, Put, Store
+lazy from gtm.store.etcd.exposure import is_auth_disabled
+lazy from gtm.store.etcd.store import EtcdStore
 
 FORMAT = 1
 _ATTEMPTS = 8
@@ -265,9 +267,6 @@ class Restores:
     async def _warnings(self) -> list[str]:
         if resource_file_of(self._manager):
             return []  # `gtm up` has no etcd, and does not load its client.
-        from gtm.store.etcd.exposure import is_auth_disabled
-        from gtm.store.etcd.store import EtcdStore
-
         store = self._manager.store
         if isinstance(store, EtcdStore) and await is_auth_disabled(store.pool):
             return [f"{AUTH_DISABLED.summary}. {AUTH_DISABLED.next_step}"]

@@ -32,6 +32,10 @@ from gtm.model.expiry import RootOutlook
 from gtm.model.name_servers import NodeStatus
 from gtm.recovery.plans.readiness.sites import bound_services
 from gtm.store.protocol import Member
+lazy from gtm.control.diagnostics.trust_roots import root_outlook
+lazy from gtm.federation.status import trust_bundle_alerts
+lazy from gtm.store.etcd.exposure import is_auth_disabled, members_with_open_peer_port
+lazy from gtm.store.etcd.store import EtcdStore
 
 _FLEET_RULES = frozenset(
     {
@@ -124,8 +128,6 @@ class Doctor:
         self, request: web.Request, nodes: Sequence[NodeStatus]
     ) -> tuple[DoctorInput, list[str], dict[str, Risk]]:
         """Return the rules' input, the rules that ran, and their findings by name."""
-        from gtm.federation.status import trust_bundle_alerts
-
         manager = self._manager
         fleet = DoctorInput(
             world=manager.world,
@@ -167,9 +169,6 @@ class Doctor:
     async def _exposure(self) -> EtcdExposure | None:
         if resource_file_of(self._manager) or not self._manager.connected:
             return None
-        from gtm.store.etcd.exposure import is_auth_disabled, members_with_open_peer_port
-        from gtm.store.etcd.store import EtcdStore
-
         store = self._manager.store
         if not isinstance(store, EtcdStore):
             return None
@@ -183,6 +182,4 @@ class Doctor:
 def _root_outlook(fleet: DoctorInput) -> RootOutlook | None:
     if not fleet.world.bundles:
         return None
-    from gtm.control.diagnostics.trust_roots import root_outlook  # `gtm up` loads no cryptography.
-
     return root_outlook(fleet.world, fleet.now_s)

@@ -17,6 +17,9 @@ from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
 from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey
+lazy from gtm.control.writes import revocations
+lazy from gtm.federation.fetch import FetchFailed
+lazy from gtm.federation.status import with_failed_calls
 
 if TYPE_CHECKING:
     from gtm.federation.status import TrustBundleStatus
@@ -49,8 +52,6 @@ class FederationReads:
         """List the trust domains and the status of their bundles."""
         statuses = self._federator.bundle_statuses() if self._federator else []
         if statuses and self._manager:
-            from gtm.federation.status import with_failed_calls
-
             statuses = with_failed_calls(statuses, self._manager.world)
         return json_response([status.row() for status in statuses])
 
@@ -85,8 +86,6 @@ class FederationChanges:
 
     async def revoke(self, request: web.Request) -> web.Response:
         """Close the connections that a cluster or partner has open."""
-        from gtm.control.writes import revocations
-
         body, world = await read_body(request, RevocationRequest), self._manager.world
         actor = actor_of(request, body.reason)
         kind, _, name = body.subject.partition("/")
@@ -103,8 +102,6 @@ class FederationChanges:
 
     async def refresh(self, request: web.Request) -> web.Response:
         """Fetch a trust bundle now."""
-        from gtm.federation.fetch import FetchFailed
-
         actor = actor_of(request, "")
         name = request.match_info["name"]
         if self._federator is None or not any(

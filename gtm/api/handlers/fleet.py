@@ -69,6 +69,8 @@ from gtm.routing.simulation.impact import (
 from gtm.routing.simulation.losses import AfterLoss, after_loss
 from gtm.routing.simulation.verdict import forecast_verdict
 from gtm.store.etcd.space import Database
+lazy from gtm.store.etcd.compaction import EtcdMaintenance
+lazy from gtm.store.etcd.store import EtcdStore
 
 MAX_WHATIF_S = 3600.0
 MAX_WHATIF_RATE = 1e9
@@ -153,9 +155,6 @@ class FleetHandlers:
         """`--break-glass` has no monitor, so it measures on request."""
         if isinstance(self._manager, MonitorsDatabase):
             return self._manager.database()
-        from gtm.store.etcd.compaction import EtcdMaintenance
-        from gtm.store.etcd.store import EtcdStore
-
         if not isinstance(self._manager.store, EtcdStore):
             return None
         maintenance = EtcdMaintenance(self._manager.store, CollectorRegistry(), retention_s=None)

@@ -23,6 +23,7 @@ from gtm.model.errors import (
     StoreUnavailable,
     WireError,
 )
+lazy from gtm.identity.mtls.ssl_context import peer_spiffe_id_from_ssl
 
 Handler = Callable[[web.Request], Awaitable[web.StreamResponse]]
 
@@ -102,8 +103,6 @@ def peer_of(request: web.Request) -> SpiffeId:
     try:
         if ssl_object is None:
             raise PermissionError("the connection isn't encrypted")
-        from gtm.identity.mtls.ssl_context import peer_spiffe_id_from_ssl
-
         return peer_spiffe_id_from_ssl(ssl_object)
     except PermissionError as error:
         hint = "present a client certificate of the control plane, or a token in Authorization: Bearer"

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Protocol, runtime_checkable
 
 from prometheus_client.metrics_core import GaugeMetricFamily, Metric
+lazy import numpy as np
 
 from gtm.control.demand.history_file import SEEDED, TOTAL, HistoryFile, ServiceAndSource
 from gtm.control.demand.seeds import copy_seeds, remove_expired_seeds
@@ -30,7 +31,6 @@ from gtm.model.ids import ClusterName, ServiceName
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.routing.inputs.demand import demand_of, offered_load
-from gtm.runtime.arrays import np
 from gtm.runtime.waiting import until_tick_s, wait_for_event
 
 ALERT_AHEAD_S = 6 * 3600

@@ -11,10 +11,10 @@ from contextlib import closing, contextmanager
 from pathlib import Path
 
 import structlog
+lazy import numpy as np
 
 from gtm.forecast.series import DemandSeries, merge
 from gtm.forecast.steps import DAY, HISTORY_DAYS
-from gtm.runtime.arrays import np
 
 ServiceAndSource = tuple[str, str]
 """A service and a source."""

@@ -7,6 +7,7 @@ from typing import Annotated
 
 import msgspec
 import structlog
+lazy import numpy as np
 
 from gtm.control.demand.history_file import HistoryFile
 from gtm.forecast.series import DemandSeries
@@ -14,7 +15,6 @@ from gtm.forecast.steps import HISTORY_STEPS, step_at
 from gtm.model.errors import StaleWrite
 from gtm.model.ids import RequestsPerSecond, UnixTime
 from gtm.model.report import MAX_REQUEST_RATE
-from gtm.runtime.arrays import np
 from gtm.store import keys
 from gtm.store.protocol import Compare, Delete, Store
 

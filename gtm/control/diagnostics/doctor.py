@@ -53,6 +53,7 @@ from gtm.routing.simulation.scenarios import without_clusters
 from gtm.routing.simulation.site_loss import assess_loss
 from gtm.store.etcd.space import Database
 from gtm.store.protocol import Member
+lazy from gtm.control.diagnostics.trust_roots import root_problems
 
 MAX_CLOCK_SKEW_S = 5.0
 _MANY_WORKERS = 2 * SUGGESTED_WORKERS
@@ -372,8 +373,6 @@ def identities(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 def bundles(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
     """Every trust bundle is present, and its CAs are separate, long-lived and not about to expire."""
     if fleet.world.bundles:  # `gtm up` loads no cryptography.
-        from gtm.control.diagnostics.trust_roots import root_problems
-
         yield from root_problems(fleet.world)
     for alert in fleet.trust_bundle_alerts:
         problem, _, fix = alert.rpartition(". ")

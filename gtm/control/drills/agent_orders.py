@@ -33,6 +33,7 @@ from gtm.model.errors import GuardRefused
 from gtm.model.world import World
 from gtm.store import keys
 from gtm.store.protocol import Compare, Delete, Entry, Put
+lazy from gtm.identity.signed_text import sign
 
 if TYPE_CHECKING:
     from gtm.identity.sources.svid_files import Identity
@@ -203,7 +204,5 @@ def _with_blocked_callers(
 
 
 def _signed_order_put(order: FaultOrder, manager_identity: Identity) -> Put:
-    from gtm.identity.signed_text import sign
-
     signed = sign(manager_identity, PURPOSE, msgspec.json.encode(order).decode())
     return Put(f"{keys.drill_orders(order.cluster)}{order.id}", msgspec.json.encode(signed))

@@ -21,6 +21,9 @@ from gtm.model.persistent_map import Map
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity
+lazy from gtm.control.diagnostics.reported_state import reported_findings
+lazy from gtm.control.preview.destinations import GatewayChange
+lazy from gtm.control.writes.route_coverage import routes_to_fewer_clusters
 
 _KINDS_WITHOUT_ROUTES = frozenset({"DnsZone", "DnsPublication", "Witness", "DrillPlan", "RecoveryPlan"})
 _KINDS_OF_KNOWN_SERVICES = frozenset({"GlobalService", "VirtualService", "DestinationRule"})
@@ -58,8 +61,6 @@ def preview(
     related = set[ServiceKey]()
     # Only a fleet with agents loads Envoy's API.
     if before.profiles and (change.replanned or not change.changes_only(_KINDS_WITHOUT_ROUTES)):
-        from gtm.control.preview.destinations import GatewayChange
-
         gateways = GatewayChange(change)
         yield PreviewStep(losses=list(gateways.losses()))
         related = gateways.related_services()
@@ -103,9 +104,6 @@ def _resource_findings(world: World) -> list[Finding]:
 
 def _live_findings(change: PlannedChange, services: Collection[ServiceKey]) -> list[Finding]:
     """Return the findings about the clusters' reports that `gtm analyze --live` would add."""
-    from gtm.control.diagnostics.reported_state import reported_findings
-    from gtm.control.writes.route_coverage import routes_to_fewer_clusters
-
     before, after = (only_services(state.world, services) for state in (change.before, change.after))
     old, new = (
         [*reported_findings(before, world, etcd_connected=True), *routes_to_fewer_clusters(world)]

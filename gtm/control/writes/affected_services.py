@@ -24,6 +24,8 @@ from gtm.model.persistent_map import Map
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.routing.inputs.service import reported_hosts
+lazy from gtm.control.writes.route_coverage import route_destinations
+lazy from gtm.xds.service_policies import translate_services
 
 MAX_NAMES = 200
 """More services than this are recorded as their namespaces, and more namespaces as the fleet."""
@@ -85,9 +87,6 @@ def _with_translated_changes(
     before: World, after: World, written: Sequence[Document], known: set[ServiceKey]
 ) -> set[ServiceKey]:
     """Add the services whose routes or policies differ, and then the services that route to any of them."""
-    from gtm.control.writes.route_coverage import route_destinations
-    from gtm.xds.service_policies import translate_services
-
     states = [before, after]
     # The translation ignores `exportTo`. A rule with another scope affects every service that it applies to.
     if rescoped := [new.key for new in written if _has_other_scope(before.documents.get(new.key), new)]:

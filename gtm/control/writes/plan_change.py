@@ -24,6 +24,9 @@ from gtm.model.world import World
 from gtm.policy import diff, load
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.multicluster.implicit_services import is_implied
+lazy from gtm.control.writes.revocations import access_warnings
+lazy from gtm.xds.listener_changes import listener_replacement_warnings
+lazy from gtm.xds.session_changes import closed_session_warnings
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -187,10 +190,6 @@ def _listener_drain_warnings(stored_world: World, new_world: World) -> list[Find
     """Only a fleet with gateways loads Envoy's API."""
     if not stored_world.gateways:
         return []
-    from gtm.control.writes.revocations import access_warnings
-    from gtm.xds.listener_changes import listener_replacement_warnings
-    from gtm.xds.session_changes import closed_session_warnings
-
     return [
         *access_warnings(stored_world, new_world),
         *closed_session_warnings(stored_world, new_world),

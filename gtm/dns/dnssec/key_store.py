@@ -22,6 +22,7 @@ from gtm.dns.protocol.key_set import VALIDITY_S
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.zone import Zone
 from gtm.model.errors import ConfigError
+lazy from gtm.dns.dnssec.key_dir import KeyDirectory
 
 _log = structlog.get_logger()
 
@@ -38,8 +39,6 @@ class ZoneKeyStore:
             raise ConfigError([f"dnssec keys {key_dir}: no such directory; mount or create it"])
         self._directory = None
         if key_dir is not None:
-            from gtm.dns.dnssec.key_dir import KeyDirectory  # slow to import
-
             self._directory = KeyDirectory(key_dir)
         self.validity_s = VALIDITY_S if key_dir is not None else 0
         self._loaded_keys = LoadedKeys()

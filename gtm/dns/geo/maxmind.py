@@ -21,6 +21,7 @@ from gtm.dns.geo.record_layouts import PLACE_KEYS, GeoIpCodes, place_from_mmdb_r
 from gtm.model.errors import ConfigError
 from gtm.model.geography.sub_areas import SubArea, SubAreaFinder
 from gtm.runtime.files.changes import file_change_stamp
+lazy from gtm.dns.geo.mmdb_tree import read_intervals
 
 if TYPE_CHECKING:
     from gtm.model.document import ClientMapSpec
@@ -88,8 +89,6 @@ def read_geography(
 
     Raises ConfigError.
     """
-    from gtm.dns.geo.mmdb_tree import read_intervals  # loads NumPy, which `gtm up` leaves to its child
-
     locality_by_place: dict[GeoIpCodes, int] = {}
     sub_areas = SubAreaFinder(places.sub_areas)
 

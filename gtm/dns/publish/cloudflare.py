@@ -8,6 +8,7 @@ from functools import partial
 from operator import attrgetter
 
 import msgspec
+lazy import cloudflare
 
 from gtm.dns.answer_table.table import Records
 from gtm.dns.protocol.message import RRType
@@ -152,8 +153,6 @@ class Cloudflare(Provider):
         return self._zone_id
 
     def _send(self, sdk_method_path: str, **parameters: object) -> object:
-        import cloudflare
-
         token = self._read_token()
         try:
             if token != self._token:

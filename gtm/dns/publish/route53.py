@@ -10,6 +10,7 @@ from functools import partial
 from pathlib import Path
 
 import msgspec
+lazy from botocore import config, exceptions, parsers, session
 
 from gtm.dns.answer_table.table import Records
 from gtm.dns.protocol.message import RRType
@@ -200,8 +201,6 @@ class Route53(Provider):
         return self._zone_id
 
     def _send(self, operation: str, parameters: Mapping[str, object]) -> object:
-        from botocore import exceptions, parsers
-
         try:
             self._client = self._connect()
             return getattr(self._client, operation)(**parameters)
@@ -232,8 +231,6 @@ class Route53(Provider):
 
     def _connect(self) -> object:
         """Return a client, which is new if the credentials file has changed. botocore refreshes roles."""
-        from botocore import config, exceptions, session
-
         settings, keys = self._settings, None
         if settings.credentials_file:
             parse = partial(parse_aws_keys, profile=settings.profile or "default")

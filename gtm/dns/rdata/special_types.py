@@ -9,6 +9,9 @@ from collections.abc import Sequence
 from ipaddress import ip_interface
 from typing import Any
 
+lazy import dns.exception
+lazy import dns.rdata
+
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.protocol.rdatatype import RdataError
 from gtm.dns.rdata.fields import (
@@ -135,9 +138,6 @@ def encode_hip(fields: Sequence[Token], origin: bytes) -> bytes:
 
 def encode_loc(fields: Sequence[Token], _: bytes) -> bytes:
     """Encode LOC: `d [m [s]] N|S d [m [s]] E|W altitude[m] [size [horizontal [vertical]]]` (RFC 1876)."""
-    import dns.exception  # few zones need dnspython
-    import dns.rdata
-
     # dnspython accepts only upper-case hemispheres, a lower-case unit, and no final decimal point.
     text = " ".join(re.sub(r"\.?M?$", "", field.text.upper()) for field in fields)
     if not re.match(r"[\d. ]+ [NS] [\d. ]+ [EW]", text):

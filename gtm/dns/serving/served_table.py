@@ -6,7 +6,6 @@ import random
 import time
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
-from importlib import import_module
 from ipaddress import ip_address
 from pathlib import Path
 
@@ -25,6 +24,7 @@ from gtm.dns.transfer.journal import ZoneJournals
 from gtm.dns.transfer.xfr import transfer
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.changes import WatchedFiles
+lazy from gtm.dns.dnssec.signer_loader import SignerLoader
 
 
 class ServedTable:
@@ -124,7 +124,4 @@ def _create_signer_loader(options: OnlineSigningOptions) -> SignerProvider | Non
     """Create the signer loader. The slow import of cryptography is skipped if there are no keys."""
     if not options.keys:
         return None
-    loader: SignerProvider = import_module("gtm.dns.dnssec.signer_loader").SignerLoader(
-        Path(options.keys), options.denials_per_s
-    )
-    return loader
+    return SignerLoader(Path(options.keys), options.denials_per_s)

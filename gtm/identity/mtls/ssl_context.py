@@ -15,6 +15,7 @@ from typing import Self
 from cryptography import x509
 from cryptography.exceptions import InvalidSignature, UnsupportedAlgorithm
 from cryptography.hazmat.primitives.serialization import Encoding
+lazy import structlog
 
 from gtm.identity.sources.svid_files import Identity, IdentityFiles
 from gtm.identity.spiffe_id import SpiffeId, allow_exactly, gateway_id, gateway_server_name
@@ -237,8 +238,6 @@ class _RotatingContext(_CheckedContext):
             try:
                 self._latest, self._identity = self._build(identity), identity
             except (ssl.SSLError, OSError) as error:
-                import structlog
-
                 structlog.get_logger().warning(
                     "tls_context_kept", folder=str(self._files.directory), reason=str(error)
                 )

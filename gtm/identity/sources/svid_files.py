@@ -15,6 +15,7 @@ from time import monotonic
 
 from cryptography import x509
 from cryptography.hazmat.primitives.serialization import load_pem_private_key
+lazy import structlog
 
 from gtm.identity.key_files import require_private, resolve_data_directory
 from gtm.identity.spiffe_id import OPERATOR, PERSON, SpiffeId
@@ -158,8 +159,6 @@ class IdentityFiles:
                 return
             self.failures += 1
             self.last_error = error.faults[0]
-            import structlog
-
             structlog.get_logger().warning(
                 "identity_kept",
                 folder=str(self.directory),

@@ -40,6 +40,11 @@ from gtm.model.world import World
 from gtm.policy.analysis.dns import conflicting_publications
 from gtm.runtime.waiting import wait_for_event
 from gtm.store.leader_election import Election
+lazy from gtm.dns.publish.cloudflare import Cloudflare
+lazy from gtm.dns.publish.hosted import HostedPublication
+lazy from gtm.dns.publish.kubernetes import KubernetesPublication
+lazy from gtm.dns.publish.rfc2136 import ServerPublication
+lazy from gtm.dns.publish.route53 import Route53
 
 ROLE = "dns-publication"
 FIRST_CHECKS_TIMEOUT_S = 30.0
@@ -77,24 +82,16 @@ def open_target(
 ) -> PublicationTarget:
     spec = publication.spec
     if spec.dns_endpoint is not None:
-        from gtm.dns.publish.kubernetes import KubernetesPublication
-
         target_class = DirectoryPublication if spec.dns_endpoint.kubernetes is None else KubernetesPublication
         return target_class(publication.metadata.name, spec, spec.dns_endpoint)
     # dnspython takes 0.1 s to import; most managers never need it.
     if spec.hosted_provider is not None:
         return _open_hosted(spec, zone_leases or PublisherLeaseObservations())
-    from gtm.dns.publish.rfc2136 import ServerPublication
-
     assert spec.rfc2136 is not None
     return ServerPublication(spec, spec.rfc2136, zone_leases)
 
 
 def _open_hosted(spec: DnsPublicationSpec, zone_leases: PublisherLeaseObservations) -> PublicationTarget:
-    from gtm.dns.publish.cloudflare import Cloudflare
-    from gtm.dns.publish.hosted import HostedPublication
-    from gtm.dns.publish.route53 import Route53
-
     if spec.route53 is not None:
         return HostedPublication(spec, Route53(spec, spec.route53), zone_leases)
     assert spec.cloudflare is not None

@@ -5,6 +5,7 @@ import re
 from typing import Literal
 
 from pydantic import Field, field_validator
+lazy from cryptography import x509
 
 from gtm.model.document_base import ClusterWideBase, Label, Part, ValidTrustDomainName
 from gtm.model.ids import PemText
@@ -23,8 +24,6 @@ class MeshPart(Part):
     @field_validator("trust_bundle")
     @classmethod
     def _only_certificates(cls, text: str) -> str:
-        from cryptography import x509  # slow to import, and few commands need it
-
         if set(re.findall(r"-----BEGIN ([A-Z0-9 ]+)-----", text)) - {"CERTIFICATE"}:
             raise ValueError("must hold only certificates; remove the key or other PEM block")
         try:

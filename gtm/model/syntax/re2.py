@@ -8,6 +8,8 @@ rejects `\\Q`, which would hide groups from the code that counts them or wraps t
 import re
 from itertools import accumulate
 
+lazy import re2
+
 MAX_LENGTH = 1024
 """Maximum number of characters. It keeps compiled programs below the gateways' size limit."""
 _MAX_DEPTH = 100
@@ -60,8 +62,6 @@ def estimate_program_size(pattern: str) -> int:
 
 def _compiled_regex_size(pattern: str, *, max_instructions: int) -> int:
     """Return the program size, or `max_instructions` if compilation stopped early. Raises ValueError."""
-    import re2  # most commands never see a regular expression
-
     # Stored resources may have ranges such as [\0-\d], which RE2 rejects. They must still load.
     pattern = _ESCAPE.sub(lambda match: r"\d" if match[0] == r"\0" else match[0], pattern)
     options = re2.Options()

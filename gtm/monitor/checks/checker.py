@@ -35,6 +35,7 @@ from gtm.monitor.checks.target import (
 from gtm.monitor.checks.tls import TlsClient, TlsVersionAndCurveOffer
 from gtm.monitor.checks.tls_chain import ServerChain
 from gtm.monitor.checks.tls_expiry import SeenCertificates
+lazy from gtm.monitor.checks.grpc_health import check_grpc
 
 USER_AGENT = "gtm-health-check"
 BUSY_HANDSHAKES_PER_S = 50.0
@@ -310,8 +311,6 @@ class AddressChecker:
                     self.last_response = _result_of(response.head)
                     await self._evaluate(response)
                 case "GRPC":
-                    from gtm.monitor.checks.grpc_health import check_grpc  # slow to import
-
                     await check_grpc(connection, self._check, self._authority, request_headers)
                 case "TCP":
                     await _check_tcp(connection, self._check, self._tcp_response)

@@ -43,6 +43,7 @@ from gtm.runtime.waiting import until_tick_s
 from gtm.store import keys
 from gtm.store.codec import decode, encode
 from gtm.store.protocol import Delete, Put, Store, WriteOperation, count_fitting
+lazy from gtm.identity.sources.expiry import chain_dates, file_dates
 
 if TYPE_CHECKING:
     from gtm.identity.sources.svid_files import IdentityFiles
@@ -227,8 +228,6 @@ class WitnessLoop:
         """Return the dates of this process's certificates, and of their roots."""
         if self._identity is None:
             return []
-        from gtm.identity.sources.expiry import chain_dates, file_dates  # lazy: `gtm up` has none
-
         found: list[CertificateDates] = []
         for files in (self._identity, *self._other_identities):
             is_main = files is self._identity

@@ -17,6 +17,8 @@ from gtm.monitor.checks.tls_expiry import SeenCertificates
 from gtm.monitor.witness.http_probe import LoadBalancerTcpProbe, PublicProbe, ReadyConnection
 from gtm.monitor.witness.targets import ListenerTarget, PeerWitnessTarget
 from gtm.monitor.witness.votes import ProbeResultByListener, WitnessProbeResult
+lazy from gtm.federation.bundle import parse_bundle
+lazy from gtm.identity.mtls.ssl_context import client_ssl_context, gateway_probe_context
 
 if TYPE_CHECKING:
     from gtm.identity.sources.svid_files import IdentityFiles
@@ -139,16 +141,11 @@ class Prober:
         return self._identity
 
     def _peer_context(self) -> ssl.SSLContext:
-        from gtm.identity.mtls.ssl_context import client_ssl_context
-
         identity = self._required_identity()
         spiffe_id = identity.current().spiffe_id
         return client_ssl_context(identity, authorizer=allow_kinds(spiffe_id.trust_domain, MANAGER, DNS))
 
     def _gateway_context(self, target: ListenerTarget) -> ssl.SSLContext:
-        from gtm.federation.bundle import parse_bundle
-        from gtm.identity.mtls.ssl_context import gateway_probe_context
-
         trust_domain = SpiffeId.parse(target.spiffe_id).trust_domain
         if not target.spiffe_bundle_json:
             raise WireError(f"no bundle of {trust_domain} is known")

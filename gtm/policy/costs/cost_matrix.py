@@ -11,10 +11,12 @@ from dataclasses import dataclass
 from functools import cached_property
 from operator import add
 
+lazy import numpy as np
+
 from gtm.health.fleet import ClusterView
 from gtm.model.document import GlobalService
 from gtm.policy.costs.distance import MAX_COST_MS, NO_REGIONS, RegionPairLookup, TrafficSource, path_cost_ms
-from gtm.runtime.arrays import IntArray, np
+from gtm.runtime.arrays import IntArray
 
 NAME_TIE_BREAKS, DISTANCE_TIE_BREAKS = 200, 40
 COST_PER_MS = NAME_TIE_BREAKS * DISTANCE_TIE_BREAKS

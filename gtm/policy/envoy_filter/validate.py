@@ -11,6 +11,9 @@ from typing import TYPE_CHECKING
 from gtm.model.document.istio.envoy_filter import ConfigPatchPart, EnvoyFilter
 from gtm.settings.validation_errors import FieldError
 from gtm.settings.yaml_parser import Path
+lazy from gtm.policy.envoy_filter.parse import parse_envoy_message
+lazy from gtm.policy.envoy_filter.proto_constraints import violations
+lazy from gtm.policy.envoy_filter.type_registry import message_type
 
 if TYPE_CHECKING:
     from google.protobuf.message import Message
@@ -103,11 +106,6 @@ def _denies_nobody(config: Mapping[str, object]) -> bool:
 
 def parse_patch_value(patch: ConfigPatchPart) -> tuple[Message | None, list[FieldError]]:
     """Return a patch's message (None if it has none) and its errors, with paths relative to `patch.value`."""
-    # Only EnvoyFilters need protobuf, which is slow to import.
-    from gtm.policy.envoy_filter.parse import parse_envoy_message
-    from gtm.policy.envoy_filter.proto_constraints import violations
-    from gtm.policy.envoy_filter.type_registry import message_type
-
     value = patch.patch.value
     name = PATCH_MESSAGE_TYPES.get(patch.apply_to)
     message_class = message_type(name) if name is not None else None

@@ -9,6 +9,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
+lazy import numpy as np
 
 from gtm.health.rotation_status import AccessPath
 from gtm.model.ids import ClusterName
@@ -24,7 +25,6 @@ from gtm.routing.shares.ranking import NumpyObjectArray, fallback_table_for
 from gtm.routing.shares.rounding import TOTAL, shares_of
 from gtm.routing.shares.strategies import allows_fast_path
 from gtm.routing.shares.waterfall import all_fully_eligible, exclusion_of, plain_fallback, single_target
-from gtm.runtime.arrays import np
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

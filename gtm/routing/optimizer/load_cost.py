@@ -9,11 +9,13 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+lazy import numpy as np
+
 from gtm.model.document import CapacityPart
 from gtm.policy.costs.cost_matrix import MAX_PATH_COST, IntMatrix
 from gtm.routing.flow_instance import UNLIMITED
 from gtm.routing.inputs.service import ServiceInputs
-from gtm.runtime.arrays import FloatArray, np
+from gtm.runtime.arrays import FloatArray
 
 PRIORITY_COST = MAX_PATH_COST
 """The cost of one lower position in a configured order. It exceeds the cost of any distance."""

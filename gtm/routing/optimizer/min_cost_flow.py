@@ -11,9 +11,10 @@ All arithmetic is integer, and every tie has a rule, so all replicas get the sam
 
 from itertools import pairwise, starmap
 
+lazy import numpy as np
+
 from gtm.policy.costs.cost_matrix import IntMatrix
 from gtm.routing.flow_instance import FlowSolverInput
-from gtm.runtime.arrays import np
 
 INFINITE = 1 << 60
 """The cost of a forbidden arc, and the capacity of an unlimited one."""

@@ -11,6 +11,7 @@ from collections.abc import Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass
 
 import msgspec
+lazy import numpy as np
 
 from gtm.model.document import CapacityPart
 from gtm.model.ids import ClusterName
@@ -45,7 +46,7 @@ from gtm.routing.shares.waterfall import (
     nearest_route,
     route_of,
 )
-from gtm.runtime.arrays import BoolArray, np
+from gtm.runtime.arrays import BoolArray
 
 UNITS = 1_000_000
 """A service's total demand in solver units, so shares are exact to one part in a million."""

@@ -10,6 +10,8 @@ ceilings are exceeded before any demand goes unserved.
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, replace
 
+lazy import numpy as np
+
 from gtm.model.ids import ServiceKey
 from gtm.policy.costs.cost_matrix import COST_PER_MS, IntMatrix
 from gtm.routing.flow_instance import UNLIMITED
@@ -23,7 +25,6 @@ from gtm.routing.inputs.cluster_limits import (
 from gtm.routing.optimizer.load_cost import OVER_CAP_COST
 from gtm.routing.optimizer.min_cost_flow import solve_flow
 from gtm.routing.optimizer.problem import BoolMask, FlowProblem, FlowsUnderCeilings
-from gtm.runtime.arrays import np
 
 PRICED_ROUNDS = 4
 CUT_ROUNDS = 4

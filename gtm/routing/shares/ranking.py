@@ -9,6 +9,7 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from msgspec.structs import replace
+lazy import numpy as np
 
 from gtm.health.rotation_status import AccessPath, InRotationStatus
 from gtm.model.document import PolicyPart
@@ -32,7 +33,7 @@ from gtm.routing.eligibility import (
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.inputs.service import ServiceInputs, reported_hosts
 from gtm.routing.shares.waterfall import plain_fallback
-from gtm.runtime.arrays import ObjectArray, np
+from gtm.runtime.arrays import ObjectArray
 
 NumpyObjectArray = ObjectArray
 MAX_SHARED_TABLE = 500

@@ -10,6 +10,10 @@ import hashlib
 import ssl
 from pathlib import Path
 
+lazy from cryptography import x509
+lazy from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
+lazy from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
+
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.encoding import decode_text
 from gtm.runtime.files.pem import load_key_pair
@@ -59,11 +63,6 @@ def tls_contexts(secret: bytes) -> tuple[ssl.SSLContext, ssl.SSLContext]:
 
 
 def _certificate_and_key(secret: bytes) -> tuple[bytes, bytes]:
-    # Imported late, because a node without peers does not load `cryptography`.
-    from cryptography import x509
-    from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
-    from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption, PrivateFormat
-
     key = Ed25519PrivateKey.from_private_bytes(
         hashlib.scrypt(secret, salt=b"gtm peers v1", n=2**14, r=8, p=1, dklen=32)
     )

@@ -36,6 +36,8 @@ from gtm.dns.tools.client import DnsReply, QueryFailed, Subnet
 from gtm.dns.tools.client import query as ask
 from gtm.model.errors import ConfigError, GtmError
 from gtm.settings.address import DialAddress
+lazy from gtm.cli.commands.dns.fetch import fetch_fleet
+lazy from gtm.dns.tools.trace import trace
 
 if TYPE_CHECKING:
     from gtm.cli.commands.dns.fetch import FleetDns
@@ -187,8 +189,6 @@ async def _trace(
     source_address: IPAddress,
 ) -> QueryTrace:
     """Explain the answer for the address that the server located: the subnet's, or else the source."""
-    from gtm.dns.tools.trace import trace
-
     try:
         client = ecs_address or source_address
         fleet, geoip_error = await _fetch_fleet_for_client(manager, client)
@@ -237,8 +237,6 @@ async def _as_served(manager: ApiClient, answer_trace: QueryTrace, client: IPAdd
 
 async def _fetch_fleet_for_client(manager: ApiClient, client_address: IPAddress) -> tuple[FleetDns, str]:
     """Return the fleet's DNS data with the client's GeoIP location, and the error if that is unavailable."""
-    from gtm.cli.commands.dns.fetch import fetch_fleet
-
     try:
         location = await manager.get("client-location", address=str(client_address))
     except ApiUnreachable:

@@ -4,7 +4,7 @@
 import datetime as dt
 from collections.abc import Sequence
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 from urllib.parse import quote
 
 import msgspec
@@ -22,9 +22,8 @@ from gtm.drill.report.redaction import with_redacted_scenario
 from gtm.drill.report.result import Outcome, Report
 from gtm.drill.report.summary import UNKNOWN, caveats, opening_sentences, verdict_line, verdict_note
 from gtm.model.errors import ConfigError
-
-if TYPE_CHECKING:
-    from gtm.model.document.drill_plan import DrillPlan, SchedulePart
+lazy from gtm.drill.schedule import next_run
+lazy from gtm.model.document.drill_plan import DrillPlan, SchedulePart
 
 DrillIdArgument = Annotated[str, typer.Argument(metavar="DRILL", help="A drill ID, or `latest`.")]
 WRITERS = {
@@ -121,8 +120,6 @@ async def schedule(access: ApiAccess, output: OutputOption = Output.TABLE) -> No
 
     Example: gtm drill schedule
     """
-    from gtm.model.document import DrillPlan
-
     async with access.connect() as client:
         drills = (await client.get("drills"))["drills"]
         plans = map(DrillPlan.model_validate, await client.get("documents", kind="DrillPlan"))
@@ -140,8 +137,6 @@ async def schedule(access: ApiAccess, output: OutputOption = Output.TABLE) -> No
 
 def _schedule_row(plan: DrillPlan, schedule: SchedulePart, drills: Sequence[Row]) -> Row:
     """Return a plan's next run and last outcome. `drills` must be sorted newest first."""
-    from gtm.drill.schedule import next_run
-
     last_drill = next((row for row in drills if row["plan"] == plan.metadata.name), None)
     last_day = dt.datetime.fromtimestamp(last_drill["wall_time_s"], dt.UTC).date() if last_drill else None
     # A rejected drill is retried on the same day.

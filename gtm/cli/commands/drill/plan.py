@@ -10,6 +10,7 @@ import msgspec
 import typer
 from rich.console import Console
 from rich.text import Text
+lazy import yaml
 
 from gtm.api.client import ApiClient
 from gtm.cli.commands.drill.source import (
@@ -49,6 +50,11 @@ from gtm.drill.report.redaction import with_redacted_scenario
 from gtm.lab.context import LabContext, read_context
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.encoding import decode_text
+lazy from gtm.drill.manager_api import DrillFleetStatus
+lazy from gtm.drill.records import DrillScope
+lazy from gtm.drill.scenarios.chaos_toolkit import write_experiment
+lazy from gtm.drill.scenarios.parser import check_schedule_dates, read_drill_scenario
+lazy from gtm.model.document import DrillPlan, DrillPlanSpec
 
 if TYPE_CHECKING:
     from gtm.drill.scenarios.parser import ParsedScenario
@@ -68,8 +74,6 @@ ScenarioFileArgument = Annotated[
 
 def load_scenario_file(path: Path) -> tuple[str, ParsedScenario]:
     """Return a scenario file's text and parsed content. Raises ConfigError with every error."""
-    from gtm.drill.scenarios.parser import check_schedule_dates, read_drill_scenario
-
     try:
         text = decode_text(sys.stdin.buffer.read() if str(path) == "-" else path.read_bytes())
     except (OSError, UnicodeDecodeError) as error:
@@ -198,8 +202,6 @@ async def plan(
 
 async def _stored_probes(client: ApiClient, name: str) -> Row:
     """Return a DrillPlan's probes, because a viewer's forecast redacts their headers."""
-    from gtm.model.document import DrillPlan
-
     rows = await client.get("documents", kind="DrillPlan", name=name)
     if not rows:
         raise ConfigError([f"{name}: there is no such DrillPlan; see `gtm get drillplan`"])
@@ -209,10 +211,6 @@ async def _stored_probes(client: ApiClient, name: str) -> Row:
 
 def _blocking_alerts(response: Row, fleet_status: Row, *, is_lab: bool) -> list[str]:
     """Return the alerts that would keep the drill from reaching its steady state."""
-    from gtm.drill.manager_api import DrillFleetStatus
-    from gtm.drill.records import DrillScope
-    from gtm.model.document import DrillPlanSpec
-
     status = msgspec.convert(fleet_status, type=DrillFleetStatus)
     scope = msgspec.convert(response.get("scope"), type=DrillScope | None)
     status = status.without(status.unrelated_incidents(scope))
@@ -264,8 +262,6 @@ def import_file(file: ScenarioFileArgument) -> None:
 
     Example: gtm drill import experiment.json > scenario.yaml
     """
-    import yaml
-
     _, parsed = load_scenario_file(file)
     scenario = parsed.spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
     for ignored in parsed.ignored_parts:
@@ -279,7 +275,5 @@ def export_file(file: ScenarioFileArgument) -> None:
 
     Example: gtm drill export scenario.yaml > experiment.json && chaos run experiment.json
     """
-    from gtm.drill.scenarios.chaos_toolkit import write_experiment
-
     _, parsed = load_scenario_file(file)
     show(write_experiment(parsed.spec), Output.JSON, lambda _console: None)

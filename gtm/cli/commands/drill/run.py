@@ -63,6 +63,9 @@ from gtm.drill.switchover import SwitchoverInjector
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import SwitchoverFault
 from gtm.model.errors import ConfigError, GuardRefused
+lazy from gtm.lab.faults.drill_traffic import LabTraffic
+lazy from gtm.lab.faults.injector import LabFaults
+lazy from gtm.lab.setup.config_files import LabPaths
 
 _RunOption = Annotated[
     str,
@@ -235,10 +238,6 @@ async def _lab_faults_and_traffic(
     context = lab_of(identity_dir)
     if identity_dir is None or context is None:
         return NoLabFaultInjector(), None
-    from gtm.lab.faults.drill_traffic import LabTraffic
-    from gtm.lab.faults.injector import LabFaults
-    from gtm.lab.setup.config_files import LabPaths
-
     root = identity_dir.parent.parent
     plan = await client.get("plan")
     cluster_by_address: dict[str, str] = {}

@@ -18,6 +18,14 @@ from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
 from gtm.model.plan import RoutingPlan
 from gtm.runtime.files.pem import read_pem
+lazy from gtm.drill.clients.network import open_client_network
+lazy from gtm.drill.clients.probed_services import host_of, service_of_host
+lazy from gtm.drill.clients.secret_rules import secret_files
+lazy from gtm.drill.scenarios.url_options import UrlOptions, split_scope
+lazy from gtm.drill.scenarios.without_site import drill_without
+lazy from gtm.model.document import GlobalService
+lazy from gtm.model.document.drill_plan import DrillPlanSpec, HttpProvider
+lazy from gtm.model.document.health_check import require_ca_certificates
 
 _MAX_CA_LENGTH = 65_536
 """The limit of a probe's `tls.ca`."""
@@ -132,8 +140,6 @@ class ProbeFlags:
 
     def secret_files(self, urls: Sequence[str]) -> tuple[Path | None, list[str]]:
         """Return the directory that probes may read, and the headers with file names relative to it."""
-        from gtm.drill.scenarios.url_options import split_scope
-
         headers = list(self.secret_headers or ())
         parts = [
             (scope, *rest.partition("@")) for scope, rest in (split_scope(text, urls) for text in headers)
@@ -154,10 +160,6 @@ async def build_scenario(
     flags: ProbeFlags | None = None,
 ) -> str:
     """Return the text of a scenario that drains `site`. Warn about the services that it cannot probe."""
-    from gtm.drill.scenarios.url_options import UrlOptions
-    from gtm.drill.scenarios.without_site import drill_without
-    from gtm.model.document import GlobalService
-
     flags = flags or ProbeFlags()
     plan = msgspec.convert(await client.get("plan"), type=RoutingPlan)
     rows = await client.get("documents", kind="GlobalService", implied="true")
@@ -183,9 +185,6 @@ async def build_scenario(
 
 def require_secrets_dir(scenario: Row, secrets_dir: Path | None) -> None:
     """Raise ConfigError if a scenario names a file, but the user has not said which ones it may read."""
-    from gtm.drill.clients.secret_rules import secret_files
-    from gtm.model.document.drill_plan import DrillPlanSpec, HttpProvider
-
     providers = (
         each.provider for each in DrillPlanSpec.model_validate(scenario).steady_state_hypothesis.probes
     )
@@ -196,17 +195,12 @@ def require_secrets_dir(scenario: Row, secrets_dir: Path | None) -> None:
 
 async def _aliases(plan: RoutingPlan, urls: Sequence[str]) -> dict[str, list[str]]:
     """Return the CNAME chain of each host that is no service's."""
-    from gtm.drill.clients.network import open_client_network
-    from gtm.drill.clients.probed_services import host_of, service_of_host
-
     hosts = {host for host in map(host_of, urls) if host and not service_of_host(plan, host)}
     async with open_client_network() as network:
         return {host: await network.canonical_names(host) for host in hosts}
 
 
 def _read_ca(path: Path) -> str:
-    from gtm.model.document.health_check import require_ca_certificates
-
     try:
         text = require_ca_certificates(read_pem(path).decode())
     except OSError as error:

@@ -11,6 +11,9 @@ from rich.text import Text
 
 from gtm.cli.output import make_grid
 from gtm.cli.watch import Row
+lazy from gtm.drill.clients.plan import DrillClientPlan
+lazy from gtm.drill.clients.survivors import try_survivors
+lazy from gtm.model.document import DrillPlanSpec
 
 if TYPE_CHECKING:
     from gtm.drill.clients.survivors import SurvivorResult
@@ -20,10 +23,6 @@ _LABELS = {"passed": ("ok", "green"), "failed": ("failed", "red"), "not-tested":
 
 async def probe_survivors(forecast: Row, secrets_dir: Path | None = None) -> list[SurvivorResult]:
     """Send the probes of a drill's forecast to its survivors."""
-    from gtm.drill.clients.plan import DrillClientPlan
-    from gtm.drill.clients.survivors import try_survivors
-    from gtm.model.document import DrillPlanSpec
-
     spec = DrillPlanSpec.model_validate(forecast["scenario"])
     return await try_survivors(spec, msgspec.convert(forecast["clients"], type=DrillClientPlan), secrets_dir)
 

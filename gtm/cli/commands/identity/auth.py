@@ -15,6 +15,8 @@ from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, emit, m
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import parse_duration
 from gtm.runtime.files.atomic import replace_file
+lazy from gtm.api.auth.tokens import new_token
+lazy from gtm.model.document_base import LABEL
 
 app = typer.Typer(no_args_is_help=True)
 
@@ -59,9 +61,6 @@ def new(
 
     Example: gtm token new ci --role operator --out ci.token
     """
-    from gtm.api.auth.tokens import new_token
-    from gtm.model.document_base import LABEL
-
     for label in (name, *(namespaces or ())):
         if not re.fullmatch(LABEL, label):
             rule = "a name has up to 63 characters of a-z, 0-9 and '-', and cannot start or end with '-'"

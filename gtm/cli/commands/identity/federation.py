@@ -4,7 +4,7 @@
 import asyncio
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import Annotated
 
 import typer
 from rich.console import Console
@@ -31,9 +31,10 @@ from gtm.identity.spiffe_id import SpiffeId
 from gtm.identity.trust_bundle import Bundle
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable, WireError
 from gtm.runtime.files.encoding import read_text
-
-if TYPE_CHECKING:
-    from gtm.model.document import Federation
+lazy from gtm.federation.refresh_schedule import parse_spec_bundle
+lazy from gtm.federation.status import trust_bundle_status
+lazy from gtm.model.document import Federation
+lazy from gtm.policy.load import load_documents
 
 app = typer.Typer(no_args_is_help=True)
 Row = dict[str, object]
@@ -135,9 +136,6 @@ async def check(
 
     Example: gtm federation check -f partner.yaml
     """
-    from gtm.model.document import Federation
-    from gtm.policy.load import load_documents
-
     files, texts = read_manifests(file)
     federations = list[Federation]()
     errors = list[str]()
@@ -155,9 +153,6 @@ async def check(
 
 
 async def _check_federation(document: Federation, endpoint_auth_bundle_json: str | None) -> Row:
-    from gtm.federation.refresh_schedule import parse_spec_bundle  # It loads the resource models.
-    from gtm.federation.status import trust_bundle_status
-
     spec = document.spec
     name = document.metadata.name
     endpoint_spec = spec.bundle_endpoint

@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 
 from gtm.cli.output import ApiAccess, api_command, emit
+lazy from gtm.api.dashboard.proxy import serve_dashboard
 
 
 @api_command
@@ -23,8 +24,6 @@ async def dashboard(
 
     Example: gtm dashboard --port 8083
     """
-    from gtm.api.dashboard.proxy import serve_dashboard
-
     async with access.connect() as client, serve_dashboard(client, port) as link:
         stopped = asyncio.Event()
         for stop_signal in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):

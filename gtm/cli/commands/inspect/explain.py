@@ -14,6 +14,7 @@ from gtm.cli.render.explanation import print_explanation
 from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError, GtmError
 from gtm.model.ids import ServiceKey
+lazy from gtm.model.document import ClientMap
 
 __all__ = ["Row", "explain", "print_explanation"]
 
@@ -79,8 +80,6 @@ async def explain(
 
 async def _check_client_lookup(client: ApiClient, client_ip: str) -> None:
     """Reject an address that the fleet cannot locate, and warn if its GeoIP lookup fails."""
-    from gtm.model.document import ClientMap
-
     with invalid_value("--client"):
         address = ip_address(client_ip)
     client_maps = [ClientMap.model_validate(body) for body in await client.get("documents", kind="ClientMap")]

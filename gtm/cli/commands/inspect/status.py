@@ -39,6 +39,7 @@ from gtm.cli.watch import (
     witness_lines,
 )
 from gtm.model.syntax.humanize import humanize_duration
+lazy from gtm.control.diagnostics.etcd_space import describe_size
 
 _COLOURS = {"FRESH": "green", "STALE": "yellow", "LOST": "red"}
 
@@ -174,8 +175,6 @@ def _store_summary(fleet_status: Row) -> Text:
 def print_etcd_size(response: Row, console: Console) -> None:
     """Print the size of the etcd database, if the manager reports it."""
     if database := response.get("etcd_database"):
-        from gtm.control.diagnostics.etcd_space import describe_size  # lazy: it imports the plan's types
-
         size = describe_size(database["size_bytes"], database["quota_bytes"], database["full_in_s"])
         console.print(f"etcd database: {size}")
 

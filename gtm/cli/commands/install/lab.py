@@ -28,6 +28,7 @@ from gtm.lab.binaries import check_binaries
 from gtm.lab.context import default_lab_dir, read_context, read_exits
 from gtm.lab.control import ControlRequest, send_request
 from gtm.lab.reaper import clean_up_leftovers
+lazy from gtm.cli.commands.install.lab_demo import run_demo
 
 app = typer.Typer(no_args_is_help=True)
 DirectoryOption = Annotated[
@@ -66,8 +67,6 @@ async def demo(
 
     Examples: gtm lab demo --tour; gtm lab demo --json demo.json; gtm lab demo --only steady --only drain
     """
-    from gtm.cli.commands.install.lab_demo import run_demo
-
     round_trip_s = duration_s("--round-trip", round_trip)
     await run_demo(json_file, only, is_short_tour=tour, html_file=html_file, round_trip_s=round_trip_s)
 

@@ -24,6 +24,7 @@ from gtm.model.ids import UnixTime
 from gtm.model.report import MAX_REQUEST_RATE
 from gtm.runtime.files.encoding import read_text
 from gtm.runtime.files.web_pki import web_pki_context
+lazy from gtm.forecast.series import resample
 
 _MAX_BYTES = 64 << 20
 _QUERY_TIMEOUT_S = 150
@@ -169,8 +170,6 @@ async def _query_prometheus(url: str, query: str, token: str, ca_file: Path | No
 
 def _seed_request(samples: _RequestRateSamples, *, shift_samples_to_now: bool) -> dict[str, object]:
     """Return the request body for these samples. Raises ConfigError if they are too old or in the future."""
-    from gtm.forecast.series import resample
-
     now_s = time.time()
     last_s = max(unix_s for unix_s, _ in samples)
     if shift_samples_to_now:

@@ -8,6 +8,7 @@ from pathlib import Path
 from typing import Annotated
 
 import typer
+lazy from cryptography import x509
 
 from gtm.cli.commands.fleet.options import print_progress
 from gtm.cli.output import print_stderr, split_addresses
@@ -19,6 +20,9 @@ from gtm.model.errors import ConfigError
 from gtm.store.etcd.channel import TlsFiles
 from gtm.takeover import systemd
 from gtm.takeover.host import RecoverySite
+lazy from gtm.identity.ca.operations import ROOT, issue_identity
+lazy from gtm.identity.sources.svid_files import IdentityFiles
+lazy from gtm.installer.etcd.sites import open_site
 
 _SIGNER_CA = Path("/var/lib/gtm-signer/control")
 
@@ -62,8 +66,6 @@ def _has_local_member() -> bool:
 
 @asynccontextmanager
 async def _kubernetes_site(name: str, *, rejoining: bool) -> AsyncIterator[RecoverySite | None]:
-    from gtm.installer.etcd.sites import open_site  # lazy: the lab and machines need no installer
-
     fleet = load_saved_fleet()
     if fleet and _environment_selects_another_fleet(fleet):
         print_stderr(f"GTM_API and GTM_IDENTITY select another fleet. To recover {fleet.domain}, unset them.")
@@ -82,8 +84,6 @@ async def _kubernetes_site(name: str, *, rejoining: bool) -> AsyncIterator[Recov
 
 def _environment_selects_another_fleet(fleet: FleetFile) -> bool:
     """An address alone identifies no fleet, and the manager behind it may be lost."""
-    from gtm.identity.sources.svid_files import IdentityFiles  # lazy: the lab does not need it
-
     identity = os.environ.get("GTM_IDENTITY")
     if not identity or not os.environ.get("GTM_API"):
         return False
@@ -95,11 +95,6 @@ def _environment_selects_another_fleet(fleet: FleetFile) -> bool:
 
 def root_tls(directory: Path | None) -> TlsFiles:
     """Raises ConfigError unless the directory holds a valid identity of etcd's user `root`."""
-    from cryptography import x509  # lazy: the lab does not need it
-
-    from gtm.identity.ca.operations import ROOT, issue_identity
-    from gtm.identity.sources.svid_files import IdentityFiles
-
     if directory is None and os.access(_SIGNER_CA, os.R_OK):
         # Nothing renews this identity, so an earlier one has usually expired.
         try:

@@ -30,6 +30,7 @@ from gtm.model.errors import ConfigError, GtmError, GuardRefused, StoreUnavailab
 from gtm.model.recovery_run import RecoveryRun, RecoveryState
 from gtm.recovery.plans.run.messages import RecoveryPreview, RecoveryProgress, RecoveryRequest, describe_loss
 from gtm.runtime.retry import Backoff
+lazy from gtm.cli.commands.recovery.takeover import regain_quorum
 
 _UNREACHABLE = (ApiUnreachable, ResponseLost, StoreUnavailable)
 _RECONNECT_S = 60.0
@@ -72,8 +73,6 @@ class Submission:
         await self._run_after_takeover()
 
     async def _run_after_takeover(self) -> None:
-        from gtm.cli.commands.recovery.takeover import regain_quorum  # lazy: it imports the planner
-
         with redirect_stdout(sys.stdout if self._output is Output.TABLE else sys.stderr):
             await regain_quorum(self._access, self._selection, self._request, self._confirm)
         if not self._request.dry_run:

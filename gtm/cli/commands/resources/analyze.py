@@ -25,6 +25,12 @@ from gtm.policy.finding import (
     sort_by_severity,
     with_dead_ends_as_errors,
 )
+lazy from gtm.api.upgrade_check import closed_by_upgrade, runs_older_release
+lazy from gtm.control.writes.findings import findings_of
+lazy from gtm.model.document import GlobalService
+lazy from gtm.policy.analysis.rules import RULES
+lazy from gtm.policy.closed_access.report import as_finding, closed_access
+lazy from gtm.policy.load import LoadedManifest, load_manifest_text
 
 if TYPE_CHECKING:
     from gtm.api.client import ApiClient
@@ -110,10 +116,6 @@ async def analyze(
 
 
 async def _with_upgrade_check(client: ApiClient, analysis: _Analysis, text: str | None) -> _Analysis:
-    from gtm.api.upgrade_check import closed_by_upgrade, runs_older_release
-    from gtm.policy.closed_access.report import as_finding, closed_access
-    from gtm.policy.load import LoadedManifest, load_manifest_text
-
     if not await runs_older_release(client):
         return analysis
     loaded = LoadedManifest([], [], {}) if text is None else load_manifest_text(text)
@@ -133,11 +135,6 @@ async def _with_upgrade_check(client: ApiClient, analysis: _Analysis, text: str 
 
 
 def _analyze_offline(text: str) -> _Analysis:
-    from gtm.control.writes.findings import findings_of
-    from gtm.model.document import GlobalService
-    from gtm.policy.analysis.rules import RULES
-    from gtm.policy.load import load_manifest_text
-
     loaded = load_manifest_text(text)
     findings = findings_of(loaded.documents, {}, load_findings=loaded.findings)
     # Files without a service are only part of a fleet, so their destinations are defined elsewhere.

@@ -45,6 +45,9 @@ from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError, GtmError
 from gtm.policy.finding import Severity, with_subjects
 from gtm.settings.yaml_parser import MAX_BYTES, MAX_DOCUMENTS
+lazy from gtm.model.document import KINDS
+lazy from gtm.model.document_base import API_VERSION
+lazy from gtm.policy.load import load_documents
 
 APPLY_TIMEOUT_S = 900.0
 """How long the CLI waits for a large change."""
@@ -75,8 +78,6 @@ ForceOption = Annotated[
 
 def _validate_manifests(files: list[Path], file_contents: list[str]) -> set[str]:
     """Return the resources' keys. Raises ConfigError with every error, prefixed by its file."""
-    from gtm.policy.load import load_documents
-
     keys = []
     errors = []
     for path, text in zip(files, file_contents, strict=True):
@@ -384,8 +385,6 @@ async def get(
             table.add_row(*cells)
         console.print(table)
 
-    from gtm.model.document_base import API_VERSION
-
     resource_list = {"apiVersion": API_VERSION, "kind": "List", "items": resources}
     show(resources[0] if name and len(resources) == 1 else resource_list, output, print_table)
 
@@ -400,8 +399,6 @@ def nacks_of(resource_key: str, gateways: list[Row]) -> list[str]:
 
 
 def _canonical_kind(text: str) -> str:
-    from gtm.model.document import KINDS
-
     kinds_by_lower_name = {kind.lower(): kind for kind in KINDS}
     canonical = kinds_by_lower_name.get(text.lower()) or kinds_by_lower_name.get(
         text.lower().removesuffix("s")
