@@ -285,7 +285,7 @@ class AgentLocalComponents:
         merger, updates = self.merger, self.report_updates
         yield Task("service discovery", self.observer.run_source, is_essential=True)
         yield Task("health checks", self.observer.run_probes, is_essential=True)
-        yield Task("cluster identity", self._identify_cluster)
+        yield Task("Kubernetes UID", self._identify_cluster)
         yield Task("gates", self.gates.run)
         yield Task("open replicas", self.gates.open_replicas.run)
         yield Task("assignment cache", merger.run_cache)

@@ -25,6 +25,7 @@ async def test_a_manager_survives_the_failure_of_each_task(stage):
     try:
         async with running(other):
             await until(lambda: app.ready and app.settled())
+            await until(lambda: "first answers" not in tasks.running)
             names = sorted(tasks.running)
             assert {"planning", "witness", "answers", "assignments", "rollouts", "federation"} <= set(names)
             for name in names:
@@ -38,7 +39,7 @@ async def test_a_manager_survives_the_failure_of_each_task(stage):
 
             await stage.store.commit([], [Put(keys.service_report("eu", WEB), codec.encode(report(0, 4)))])
             await until_answered(failed_over)
-            assert tasks.starts == dict.fromkeys(names, 2)
+            assert tasks.starts == dict.fromkeys(names, 2) | {"first answers": 1}
 
             async def other_manager_shows_the_alert():
                 alerts = (await stage.ask(other))["alarms"]
