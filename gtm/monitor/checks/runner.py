@@ -280,8 +280,9 @@ class CheckRunner[Subscriber: Hashable]:
             gap_s = min(window_s / len(checks), _MAX_FIRST_GAP_S)
             first_at = now + min(longest_s, needed_s) / len(checks) * number / len(by_rota)
             if len(checks) == len(rota.checks):
-                rota.first_checks_end_at = first_at + gap_s * len(checks)
-                rota.calm_at = rota.first_checks_end_at - gap_s + rota.interval_s / len(checks)
+                rota.calm_at = first_at + gap_s * (len(checks) - 1) + rota.interval_s / len(checks)
+                # A second check that followed a burst at once could meet the same rate limit.
+                rota.first_checks_end_at = rota.calm_at if len(checks) > 1 else first_at + gap_s
             else:  # The other checks need one interval to reach their new places.
                 rota.calm_at = first_at + rota.interval_s + rota.interval_s / len(rota.checks)
             for index, check in enumerate(sorted(checks, key=partial(rota.next_start, earliest=now))):

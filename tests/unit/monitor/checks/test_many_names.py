@@ -6,6 +6,7 @@ import math
 from collections import Counter
 from functools import wraps
 from itertools import pairwise
+from random import SystemRandom
 
 import pytest
 
@@ -187,6 +188,16 @@ async def test_a_first_start_near_a_sites_rate_limit_moves_no_name(sites, count,
     async with sites.checked(names(count, interval=f"{interval_s}s", fall=fall)):
         await pass_virtual_time(4 * interval_s)
     assert sites.outcomes["failed"]
+    assert not sites.ever_failed
+
+
+@pytest.mark.parametrize("step", range(25))
+@in_virtual_time
+async def test_no_phase_puts_a_second_check_right_behind_the_first_ones(sites, monkeypatch, step):
+    monkeypatch.setattr(SystemRandom, "random", lambda _: step / 125)
+    sites.min_request_gap_s[FRA] = 0.75
+    async with sites.checked(names(3, fall=1)):
+        await pass_virtual_time(20)
     assert not sites.ever_failed
 
 
