@@ -29,6 +29,7 @@ from gtm.xds.resources.names import (
     PUBLIC_SDS,
     RESPONSE_COUNTS,
     SIGNALS,
+    SOCKET_OPTIONS,
     WANTS_BBR,
     agent_id,
     gateway_id,
@@ -207,6 +208,7 @@ def _node(
         LOG_CONTROL,
         TCP_SESSIONS,
         INLINE_HANDSHAKE_WAIT,
+        SOCKET_OPTIONS,
         *([WANTS_BBR] if bbr else []),
         *([memory_limit_marker(memory_limit_bytes)] if memory_limit_bytes else []),
     )

@@ -24,7 +24,7 @@ from gtm.xds.protocol.ordering import XdsStreamState
 from gtm.xds.protocol.subscription import ParsedXdsRequest, Variant, XdsResponse, mark_for_resend
 from gtm.xds.resource import CLUSTER, LISTENER, Resource
 from gtm.xds.resources.cluster.peer_pool import UNSENT_LIMIT, is_pool_cluster
-from gtm.xds.resources.names import INTERNAL_LISTENERS, WANTS_BBR, ListenerName
+from gtm.xds.resources.names import SOCKET_OPTIONS, WANTS_BBR, ListenerName
 
 _LIMIT_SUFFIX, _BBR_SUFFIX = "+lowat", "+bbr"
 """A changed option would drain running gateways. They must keep the old one, so use a new suffix."""
@@ -36,7 +36,7 @@ class SocketOptions:
     """Translates between one stream's messages and the snapshots, which have neither options nor suffixes."""
 
     def __init__(self, variant: Variant, envoy_extensions: AbstractSet[str]) -> None:
-        self._is_enabled = variant is Variant.DELTA and INTERNAL_LISTENERS in envoy_extensions
+        self._is_enabled = variant is Variant.DELTA and SOCKET_OPTIONS in envoy_extensions
         self._wants_bbr = self._is_enabled and WANTS_BBR in envoy_extensions
         self._older_listeners: set[str] = set()
         """The listeners that were created without the options."""

@@ -112,7 +112,7 @@ async def test_a_kernel_without_the_algorithm_costs_no_listener_and_no_request(t
 
 
 async def test_a_running_listener_gets_no_new_options(tmp_path, monkeypatch):
-    monkeypatch.setattr(_socket_options, "INTERNAL_LISTENERS", "an older agent adds no options")
+    monkeypatch.setattr(_socket_options, "SOCKET_OPTIONS", "an older agent adds no options")
     async with eu_calls_us(tmp_path) as mesh:
         monkeypatch.undo()
         await assert_agent_restart_changes_nothing(mesh)
