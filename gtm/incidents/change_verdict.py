@@ -373,8 +373,9 @@ def _without_later_failures(sample: ChangeSample) -> ChangeSample:
     """Every change watches the shared hosts, but is not to blame for failures that a later change began."""
 
     def would_have_shown(each: OutcomeCount) -> bool:
-        earlier_reports = (each.began_s - SETTLE_S) / (SETTLE_S / 2)
-        return each.began_after > sample.record and earlier_reports * each.new >= each.reports * MIN_CALLS
+        since_end_s = 0.0 if each.is_ongoing else each.quiet_s
+        quiet_reports = (max(0.0, each.began_s - SETTLE_S) + since_end_s) / (SETTLE_S / 2)
+        return each.began_after > sample.record and quiet_reports * each.new >= each.reports * MIN_CALLS
 
     if sample.service != SHARED_HOSTS:
         return sample
@@ -432,7 +433,8 @@ def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, cal
     scannable = [each for _, each in blamed if _can_scanner_get(each) and not lacks_destination]
     has_others = not scannable or sum(each.new for _, each in blamed if each not in scannable) >= MIN_CALLS
     is_proven = has_others or has_replaced or calls.lost_successes > 0 or calls.have_all_failed
-    if not (is_proven or _is_unlike_scanner(calls, count, min(each.began_s for each in scannable))):
+    began_s = min((each.began_s for each in scannable), default=0.0)
+    if not (is_proven or _is_unlike_scanner(calls, count, began_s, _adds_host(plan, change, calls.service))):
         return
     # After the watch, only the clusters with failures have a sample.
     elsewhere_per_s = 0.0 if calls.is_tcp else _load_elsewhere(world, calls.service, calls.samples)
@@ -459,12 +461,17 @@ def _can_scanner_get(each: OutcomeCount) -> bool:
     return is_bad_request or each.outcome in (Outcome.DENIED, Outcome.UNROUTED)
 
 
-def _is_unlike_scanner(calls: _Calls, count: float, began_s: float) -> bool:
+def _adds_host(plan: RoutingPlan, change: RecentChange, service: ServiceName) -> bool:
+    hosts = plan.services[service].hosts if service in plan.services else ()
+    return service in change.scope.reconfigured and not dict(change.previous_hosts).keys() >= set(hosts)
+
+
+def _is_unlike_scanner(calls: _Calls, count: float, began_s: float, has_new_callers: bool) -> bool:
     """A scanner adds calls, and harm replaces successes. It takes some reports to see which has happened."""
     if calls.are_replacing(count):
         return True
     has_lasted = calls.window_s - began_s >= 2 * SETTLE_S
-    return began_s < SETTLE_S and has_lasted and not calls.are_added(count, _LIKELY)
+    return began_s < SETTLE_S and has_lasted and (has_new_callers or not calls.are_added(count, _LIKELY))
 
 
 def _outages(world: World, plan: RoutingPlan, change: RecentChange) -> Iterator[Harm]:

@@ -9,7 +9,6 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import dropwhile
-from statistics import median_low
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -26,6 +25,7 @@ from gtm.model.change_samples import (
 from gtm.model.recent_changes import STALE_AFTER_S, WATCH_WINDOW_S
 from gtm.xds.resources.telemetry.response_stats import SLOW_MS
 from gtm.xds.server.load_reports import INTERVAL_S, GatewayLoad
+from gtm_agent.signals._usual_responses import least_regular_count
 
 HISTORY_INTERVALS = round(WATCH_WINDOW_S / INTERVAL_S)
 QUOTA_PERIOD_S = 60.0
@@ -196,8 +196,7 @@ def _start(change: SeenChange, series: _Series, history: Sequence[_Interval]) ->
 
 def _since_traffic_began(history: Sequence[_Interval]) -> Sequence[_Interval]:
     """Omit the stray calls before the traffic began, and the interval in which it did."""
-    level = median_low([each.counts.total() for each in history[-len(history) // 4 :]] or [0])
-    least = level / 2 if level >= MIN_CALLS else 1
+    least = least_regular_count([each.counts.total() for each in history])
     baseline = list(dropwhile(lambda each: each.counts.total() < least, history))
     return baseline[1:] if least > 1 and 2 < len(baseline) < HISTORY_INTERVALS else baseline
 

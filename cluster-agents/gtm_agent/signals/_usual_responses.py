@@ -6,9 +6,10 @@ from collections import Counter
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import groupby
+from statistics import median_low
 from typing import NamedTuple
 
-from gtm.model.change_samples import NOISE_DEVIATIONS
+from gtm.model.change_samples import MIN_CALLS, NOISE_DEVIATIONS
 
 _RECENT_INTERVALS = 6
 _DEPARTURE_CALLS = 8
@@ -68,9 +69,16 @@ class UsualResponses:
         return new
 
 
+def least_regular_count(counts: Sequence[int]) -> float:
+    """Return the count of an interval below which its calls are stray ones, from before the traffic began."""
+    level = median_low(counts[-len(counts) // 4 :] or [0])
+    return level / 2 if level >= MIN_CALLS else 1
+
+
 def learn_usual(history: Sequence[Responses]) -> UsualResponses:
-    """Learn from the intervals since the first success. The last one may hold the start of an outage."""
-    first = next((index for index, each in enumerate(history) if each.successes), None)
+    """Learn from the intervals since the traffic began. The last one may hold the start of an outage."""
+    least = least_regular_count([each.successes for each in history])
+    first = next((index for index, each in enumerate(history) if each.successes >= least), None)
     if first is None:
         return UsualResponses()
     intervals = history[first:]

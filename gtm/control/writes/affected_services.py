@@ -6,6 +6,7 @@ follows the same hosts, selectors and conflicts as the gateways.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import replace
 
 from gtm.control.writes.bystanders import without_bystanders
 from gtm.control.writes.proposed_state import changes_behavior, states_around
@@ -21,10 +22,12 @@ from gtm.model.document import (
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.persistent_map import Map
+from gtm.model.traffic import HostRules
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.routing.inputs.service import reported_hosts
 lazy from gtm.control.writes.route_coverage import route_destinations
+lazy from gtm.xds.ir.service import Service
 lazy from gtm.xds.service_policies import translate_services
 
 MAX_NAMES = 200
@@ -93,15 +96,35 @@ def _with_translated_changes(
         states.append(states_around(after, (), rescoped)[1])
     memo, translated = Memo(), []
     for state in states:
-        translated.append({service.key: service for service in translate_services(state, memo=memo)[0]})
+        services = map(_without_foreign_hosts, translate_services(state, memo=memo)[0])
+        translated.append({service.key: service for service in services})
         memo = memo.next_generation()
     changed = known.union(*(_differing(translated[0], other) for other in translated[1:]))
     return changed | {
         key
-        for services in translated[:2]
-        for key, service in services.items()
+        for by_key in translated[:2]
+        for key, service in by_key.items()
         if not changed.isdisjoint(route_destinations(service))
     }
+
+
+def _without_foreign_hosts(service: Service) -> Service:
+    """The translation attaches a host without a backend to an arbitrary service, unless a wildcard has it."""
+    hosts, foreign = service.hosts, service.hosts.without_backend
+    attached = tuple(host for host in hosts.attached if host not in foreign)
+    if not foreign or any("*" in host for host in attached):
+        return service
+    ports = (
+        replace(port, http_routes=tuple(each for each in port.http_routes if not _is_for(each, foreign)))
+        for port in service.ports
+    )
+    restrictions = tuple(each for each in hosts.restrictions if each[0] not in foreign)
+    own = replace(hosts, attached=attached, without_backend=frozenset(), restrictions=restrictions)
+    return replace(service.with_ports(ports), hosts=own)
+
+
+def _is_for(rules: HostRules, hosts: frozenset[str]) -> bool:
+    return bool(rules.hosts) and hosts.issuperset(rules.hosts)
 
 
 def _has_other_scope(old: Document | None, new: Document) -> bool:

@@ -486,3 +486,27 @@ def test_failures_at_a_shared_host_count_against_the_change_that_they_follow(pau
     second = streams.run(pause_s, *usual).change(CART, resources=(f"HTTPRoute/{CART}",))
     streams.run(60, *usual, calls(rate, (500, Outcome.REJECTED), SHARED_HOST))
     assert (outcome(streams, first), outcome(streams, second)) == (expected, UnknownCause.FAILURES)
+
+
+def test_a_short_burst_at_a_shared_host_does_not_count_against_an_earlier_change():
+    streams = Streams().run(60, calls(10))
+    first = streams.change(resources=(ROUTE,))
+    streams.run(5, calls(10)).change(CART, resources=(f"GlobalService/{CART}",))
+    streams.run(5, calls(10), calls(2, (500, Outcome.REJECTED), SHARED_HOST)).run(110, calls(10))
+    assert outcome(streams, first) is Verdict.PASSED
+
+
+def test_stray_calls_before_the_traffic_began_do_not_delay_an_outage():
+    streams = Streams().run(5, calls(1)).run(60).run(30, calls(10))
+    change = streams.change(resources=(ROUTE,))
+    assert outcome(streams.run(25, calls(10, (404, Outcome.BACKEND))), change) is Verdict.BROKEN
+
+
+def test_the_callers_of_a_new_host_do_not_hide_that_others_are_denied():
+    streams = Streams(is_paced=True).run(60, calls(10))
+    plans = streams.plan.services
+    streams.plan = msgspec.structs.replace(
+        streams.plan, services={**plans, WEB: msgspec.structs.replace(plans[WEB], hosts=("new.example.com",))}
+    )
+    streams.change(resources=(f"GlobalService/{WEB}", POLICY), scope=ChangeScope(reconfigured=(WEB,)))
+    assert len(named(streams.run(30, calls(10), calls(4, 403)))) == 1

@@ -62,6 +62,12 @@ def test_a_deleted_resource(key, expected):
     assert affected_services(fleet(), [], [DocumentKey(*key)]) == expected
 
 
+@pytest.mark.parametrize("action", ["redirect: {authority: example.com}", "directResponse: {status: 410}"])
+def test_a_host_without_a_backend_affects_no_service(action):
+    spec = f"hosts: [old.example.org], gateways: [public], http: [{{{action}}}]"
+    assert affected_services(fleet(), [resource(NETWORKING, "VirtualService", spec, "old")], ()) == named()
+
+
 def test_too_many_services_become_their_namespaces(monkeypatch):
     monkeypatch.setattr(module, "MAX_NAMES", 2)
     affected = affected_services(fleet(), [resource(SECURITY, "AuthorizationPolicy", "")], ())
