@@ -23,6 +23,7 @@ from msgspec.structs import replace
 
 from gtm.incidents.removed_names import missed_names, names_removed_by
 from gtm.incidents.wording import abbreviate_names
+from gtm.model.affected_services import AffectedServices
 from gtm.model.change_samples import (
     MIN_CALLS,
     NOISE_DEVIATIONS,
@@ -275,7 +276,9 @@ def judge(
         ),
         *_unmeasured(world, plan, change, tested if services is None else change.scope.losing),
     ]
-    if not tested:
+    if change.services == AffectedServices():
+        doubts.append(_Doubt(UnknownCause.UNMEASURED, "the change alters no service's settings"))
+    elif not tested:
         doubts.append(_Doubt(UnknownCause.LITTLE_TRAFFIC, "too few calls succeed through the gateways"))
     if not doubts:
         detail = f"calls to {abbreviate_names(tested)} succeed, with no new failure or large rise in latency"

@@ -10,6 +10,7 @@ from gtm.control.views.traffic import TrafficTable
 from gtm.incidents.change_verdict import UnknownCause, Verdict
 from gtm.incidents.shutdowns import services_shut_down
 from gtm.incidents.undo_machine import advance
+from gtm.model.affected_services import AffectedServices
 from gtm.model.change_samples import Outcome
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import OutOfRotation, ServiceLedger
@@ -510,3 +511,13 @@ def test_the_callers_of_a_new_host_do_not_hide_that_others_are_denied():
     )
     streams.change(resources=(f"GlobalService/{WEB}", POLICY), scope=ChangeScope(reconfigured=(WEB,)))
     assert len(named(streams.run(30, calls(10), calls(4, 403)))) == 1
+
+
+def test_a_change_that_affects_no_service_says_so():
+    streams = Streams().run(60, calls(10))
+    change = replace(streams.change(), services=AffectedServices())
+    judgement = streams.run(30, calls(10)).judge(change)
+    assert (judgement.verdict, judgement.detail) == (
+        Verdict.UNKNOWN,
+        "the change alters no service's settings",
+    )
