@@ -30,6 +30,8 @@ from gtm.store.ranges import read_entry
 
 _log = structlog.get_logger()
 POLL_INTERVAL_S = 0.5
+_NAME_REPORTS_S = 15.0
+"""DNS nodes list a new name as unused only with their next heartbeat, so an earlier preview is not final."""
 _Guard = tuple[Sequence[Compare], Sequence[Put]]
 
 
@@ -80,7 +82,9 @@ async def _take_step(manager: Manager, log: RecentChangeLog, record: int) -> Non
     if change is None or step is None:
         return
     if step.state is UndoState.UNDONE:
-        step = await _undo(manager, record, step, guard)
+        step = await _undo(manager, change, step, guard)
+        if step is None:
+            return
     if step.state is not UndoState.UNDONE:
         actor, details = _actor(manager, step), _audit_details(record, step) | {"affects": change.services}
         await transactions.commit(manager.store, manager.world, *guard, actor, VERDICT_ACTION, details)
@@ -88,14 +92,17 @@ async def _take_step(manager: Manager, log: RecentChangeLog, record: int) -> Non
     await log.refresh()
 
 
-async def _undo(manager: Manager, record: int, step: UndoStep, guard: _Guard) -> UndoStep:
-    """Roll the change back and return `step`, or return the step that says why it stays in effect."""
+async def _undo(manager: Manager, change: RecentChange, step: UndoStep, guard: _Guard) -> UndoStep | None:
+    """Roll the change back and return `step`. Or return why it stays in effect, or None to try again."""
+    record, world = change.record, manager.world
     try:
         prepared = await prepare_rollback(manager, record)
         if prepared.undone_by:
             return UndoStep(UndoState.UNKNOWN, f"record {prepared.undone_by} reversed it before a verdict")
         if not (obstacles := prepared.failed_checks):
             if harm := await _harm_of(manager, prepared):
+                if world.calendar.age_s(change.plan_time, world.clock) < _NAME_REPORTS_S:
+                    return None
                 names = abbreviate_names(step.broken_services) or "those clients"
                 fix = f"Correct only the part of record {record} that affects {names}"
                 return UndoStep(

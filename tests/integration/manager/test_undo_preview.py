@@ -35,8 +35,8 @@ async def test_a_broken_change_that_added_a_host_is_undone_only_if_no_client_ask
             service = next(each for each in stored if each["kind"] == "GlobalService")
             service["spec"]["hosts"] = [HOST, NEW_HOST]
             await fleet.apply(f"{json.dumps(service)}\n---\n{route()}", undo_if_broken=True)
-            await wait_for_unqueried((NEW_HOST,))
-            if is_used:
+            if is_used:  # Otherwise the failures arrive before the heartbeat that lists the name.
+                await wait_for_unqueried((NEW_HOST,))
                 await wait_for_unqueried((), while_asking_for=NEW_HOST.upper())
 
             await fleet.report(1, failing=True)
