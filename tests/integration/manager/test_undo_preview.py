@@ -5,6 +5,8 @@ import json
 
 import pytest
 
+from gtm.dns.supervisor.new_names import NewNames
+from gtm.manager.tasks import undo
 from tests.integration.manager.stage import HOST, open_stage, running
 from tests.integration.manager.test_undo import Fleet, route
 from tests.support.waiting import until_answered
@@ -14,8 +16,24 @@ pytestmark = pytest.mark.integration
 NEW_HOST = "new.example.org"
 
 
+def list_new_names_only_after_a_preview(monkeypatch):
+    unqueried, harm_of = NewNames.unqueried, undo._harm_of
+
+    async def preview_then_list(*arguments):
+        harm = await harm_of(*arguments)
+        monkeypatch.setattr(NewNames, "unqueried", unqueried)
+        return harm
+
+    monkeypatch.setattr(NewNames, "unqueried", lambda *_: ())
+    monkeypatch.setattr(undo, "_harm_of", preview_then_list)
+
+
 @pytest.mark.parametrize("is_used", [True, False])
-async def test_a_broken_change_that_added_a_host_is_undone_only_if_no_client_asked_for_it(tmp_path, is_used):
+async def test_a_broken_change_that_added_a_host_is_undone_only_if_no_client_asked_for_it(
+    tmp_path, monkeypatch, is_used
+):
+    if not is_used:
+        list_new_names_only_after_a_preview(monkeypatch)
     async with open_stage(tmp_path) as stage, Receiver().running() as webhook:
         fleet = Fleet(stage, webhook)
         node = fleet.first = stage.node("a")
@@ -35,7 +53,7 @@ async def test_a_broken_change_that_added_a_host_is_undone_only_if_no_client_ask
             service = next(each for each in stored if each["kind"] == "GlobalService")
             service["spec"]["hosts"] = [HOST, NEW_HOST]
             await fleet.apply(f"{json.dumps(service)}\n---\n{route()}", undo_if_broken=True)
-            if is_used:  # Otherwise the failures arrive before the heartbeat that lists the name.
+            if is_used:
                 await wait_for_unqueried((NEW_HOST,))
                 await wait_for_unqueried((), while_asking_for=NEW_HOST.upper())
 
