@@ -7,7 +7,7 @@ The targets are loopback addresses of one server. It has an RSA-2048 certificate
 connection. The server has two processes and a higher priority than gtm, because a server that is short of CPU
 fails its checks. The measurement starts after two rounds. The control is the CPU time
 of a blocking request with the system's TLS settings.
-Budgets: no failed check and 300 MiB. A Python that resumes TLS sessions must also keep up on one core.
+Budgets: no failed or late check, one core and 300 MiB.
 """
 
 import argparse
