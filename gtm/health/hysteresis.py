@@ -9,7 +9,7 @@ pass of a new row takes effect at once.
 """
 
 from dataclasses import dataclass
-from typing import Any, NamedTuple, SupportsInt
+from typing import NamedTuple, SupportsInt
 
 from gtm.model.errors import ConfigError
 
@@ -47,7 +47,7 @@ class ProbeState[Result: SupportsInt](NamedTuple):
         return None if self.confirmed is None else int(self.confirmed) > 0
 
 
-UNKNOWN: ProbeState[Any] = ProbeState()
+UNKNOWN: ProbeState[bool] = ProbeState()
 
 
 def next_probe_state[Result: SupportsInt](
@@ -79,7 +79,7 @@ class ProbeTable[Check, Result: SupportsInt](dict[tuple[str, Check], ProbeState[
     """The rows by address and check. An address can have any number of checks. A missing row is undecided."""
 
     def __missing__(self, key: tuple[str, Check]) -> ProbeState[Result]:
-        return UNKNOWN
+        return ProbeState()
 
     def record(
         self, key: tuple[str, Check], result: Result, thresholds: RiseFallThresholds

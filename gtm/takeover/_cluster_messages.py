@@ -1,14 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
 """Generates etcd's membership messages with the learner fields of etcd 3.4, which etcd3's stubs lack."""
 
-from typing import Any
-
 from etcd3.etcdrpc import rpc_pb2
 from google.protobuf import descriptor_pool, message_factory
 from google.protobuf.descriptor_pb2 import FieldDescriptorProto, FileDescriptorProto
+from google.protobuf.message import Message
 
 
-def _generate() -> dict[str, type[Any]]:
+def _generate() -> dict[str, type[Message]]:
     """Use a separate descriptor pool, because the default pool has the older messages of the same names."""
     file = FileDescriptorProto(name="cluster.proto", package="etcdserverpb", syntax="proto3")
     for name in ("ResponseHeader", "Member", "MemberAddRequest", "MemberListResponse"):

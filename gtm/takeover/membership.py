@@ -8,6 +8,7 @@ from urllib.parse import urlsplit
 
 import grpc.aio
 from etcd3.etcdrpc import rpc_pb2, rpc_pb2_grpc
+from google.protobuf.json_format import ParseDict
 
 from gtm.takeover._cluster_messages import MemberAddRequest, MemberListResponse, MemberPromoteRequest
 
@@ -33,7 +34,7 @@ class EtcdMembershipClient:
     async def add_learner(self, name: str, member_peer_url: str) -> dict[str, str]:
         """Add a member unless it exists. Return the hosts of all members by name, for its first start."""
         if await self.member_id(member_peer_url) is None:
-            request = MemberAddRequest(peerURLs=[member_peer_url], isLearner=True)
+            request = ParseDict({"peerURLs": [member_peer_url], "isLearner": True}, MemberAddRequest())
             await self._add(request, timeout=_REQUEST_TIMEOUT_S)
         urls = await self.peer_urls(name, member_peer_url)
         return {member_name: str(urlsplit(url).hostname) for member_name, url in urls.items()}
@@ -66,7 +67,7 @@ class EtcdMembershipClient:
 
     async def promote(self, member_peer_url: str) -> None:
         """Give a learner its vote. Only the leader can, because followers do not forward a certificate."""
-        request = MemberPromoteRequest(ID=await self.member_id(member_peer_url))
+        request = ParseDict({"ID": await self.member_id(member_peer_url)}, MemberPromoteRequest())
         try:
             await self._promote(request, timeout=_REQUEST_TIMEOUT_S)
         except grpc.aio.AioRpcError as error:

@@ -9,7 +9,7 @@ has few imports, so that workers start quickly.
 import hashlib
 import struct
 from collections.abc import Mapping
-from typing import TYPE_CHECKING, Any, Self
+from typing import Any, Self
 
 import msgspec
 
@@ -21,9 +21,7 @@ from gtm.dns.protocol.message import Rrset, RRType, name_end
 from gtm.dns.zones.transfer_acl import ZoneTransferRules
 from gtm.model.errors import GtmError
 from gtm.model.ids import RecordTypeCode
-
-if TYPE_CHECKING:
-    from gtm.dns.answer_table.provenance import TableInputs
+lazy from gtm.dns.answer_table.provenance import TableInputs
 
 _MAGIC = b"GTMANSWR"
 _FORMAT = 2

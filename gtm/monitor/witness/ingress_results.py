@@ -4,7 +4,7 @@
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 
-from gtm.health.hysteresis import UNKNOWN, ProbeState, ProbeTable, RiseFallThresholds
+from gtm.health.hysteresis import ProbeState, ProbeTable, RiseFallThresholds
 from gtm.health.ingress_evidence import History, StoredPort, port_vote
 from gtm.health.ingress_hosts import CheckedHost, Ingress
 from gtm.health.ingress_rule import (
@@ -207,7 +207,7 @@ class IngressResults:
         stored = self._by_host[host.host][address].stored
         for dropped in stored.keys() - host.uses_tls_by_port.keys():
             del stored[dropped]
-            reply = self._table.pop((address, (host.host, dropped)), UNKNOWN).confirmed
+            reply = self._table.pop((address, (host.host, dropped)), ProbeState[HostReply]()).confirmed
             for port, other in stored.items() if reply and reply.is_up else ():
                 if other and not other.is_up:
                     stored[port] = None

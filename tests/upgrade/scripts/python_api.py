@@ -11,6 +11,7 @@ import inspect
 import json
 import sys
 import typing
+from annotationlib import Format, get_annotations
 
 
 def describe(value):
@@ -32,7 +33,7 @@ def own_classes(annotation):
 
 def describe_class(cls):
     own = [base for base in cls.__mro__ if base.__module__.startswith("gtm.")]
-    names = {name for base in own for name in (*vars(base), *vars(base).get("__annotations__", ()))}
+    names = {name for base in own for name in (*vars(base), *get_annotations(base, format=Format.STRING))}
     members = {name: describe(getattr(cls, name, None)) for name in names if not name.startswith("_")}
     return {cls.__name__: describe(cls)} | {f"{cls.__name__}.{name}": each for name, each in members.items()}
 
