@@ -42,8 +42,9 @@ async def assert_aborts(drill, *words):
 
 
 @slow
-async def test_the_readmes_drill_passes_on_two_name_servers(shell):
-    (command,) = re.findall(r"^gtm (drill run --without primary .*)", (ROOT / "README.md").read_text(), re.M)
+async def test_the_guides_drill_passes_on_two_name_servers(shell):
+    guide = (ROOT / "docs/recovery/drills.md").read_text()
+    (command,) = re.findall(r"^gtm (drill run --without primary .*)", guide, re.M)
     command = re.sub(r"http://\S+", URL, command.replace("primary", "eu"))
     async with own_service_on_two_nodes(shell) as (_sites, ns1, ns2):
         ran = await ns1.gtm(f"{command} --yes")

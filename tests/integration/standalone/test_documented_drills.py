@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The drills of the README and of the first drill guide pass as they are printed, with the default TTL.
+"""The first drills of the drill guide pass as they are printed, with the default TTL.
 
 Only the web servers' port differs, and `--yes` answers the prompt.
 """
@@ -21,30 +21,24 @@ HOST, PRIMARY, STANDBY = "www.example.test", "127.0.0.11", "127.0.0.12"
 
 
 def read_with_port(path: str, port: int) -> str:
-    return re.sub(r"\b8[04]80\b", str(port), (ROOT / path).read_text())
+    return re.sub(r"\b8080\b", str(port), (ROOT / path).read_text())
 
 
 def first_yaml(text: str) -> str:
     return re.findall(r"```yaml\n(.*?)```", text, re.DOTALL)[0]
 
 
-@pytest.mark.parametrize(("page", "drill_count"), [("README.md", 1), ("docs/recovery/drills.md", 2)])
-async def test_the_printed_drills_move_requests_to_the_standby(tmp_path, page, drill_count):
+async def test_the_printed_drills_move_requests_to_the_standby(tmp_path):
     port = free_port()
-    text = read_with_port(page, port)
+    text = read_with_port("docs/recovery/drills.md", port).partition("## Run drills in a lab")[0]
     up = Standalone(tmp_path)
     files = {name: tmp_path / name for name in ("drain.yaml", "drill.html")}
-    if page == "README.md":
-        up.file.write_text(first_yaml(text))
-    else:  # The guide continues from the starter file, with its health check turned on.
-        text = text.partition("## Run drills in a lab")[0]
-        up.file.write_text(
-            read_with_port("gtm/standalone/starter.yaml", port).replace(", check: false}", "}")
-        )
-        files["drain.yaml"].write_text(first_yaml(text))
+    # The guide continues from the starter file, with its health check turned on.
+    up.file.write_text(read_with_port("gtm/standalone/starter.yaml", port).replace(", check: false}", "}"))
+    files["drain.yaml"].write_text(first_yaml(text))
     printed = re.findall(r"^gtm (drill .*)", text, re.MULTILINE)
     commands = [command for command in printed if "shop.apps.example.com" not in command]  # needs Kubernetes
-    assert sum(command.startswith("drill run") for command in commands) == drill_count
+    assert sum(command.startswith("drill run") for command in commands) == 2
 
     async def respond(_request) -> web.Response:
         return web.Response()
