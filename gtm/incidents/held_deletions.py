@@ -37,7 +37,7 @@ def _held_edit(digest: str, cluster: str, keys: list[DocumentKey]) -> Incident:
         id=f"deletion-held/{digest}",
         kind="deletion-held",
         severity=IncidentSeverity.WARNING,
-        summary=f"the edit {digest} is held, because it removes too many DNS names: "
+        summary=f"the edit {digest} is held, because it removes too many DNS names or a zone's signatures: "
         f"{abbreviate_names([str(key) for key in keys])}",
         services=tuple(service for key in keys for service in _services(key)),
         effect="Routing differs from Git: the previous version stays in effect, and DNS serves its names.",

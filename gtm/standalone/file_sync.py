@@ -197,7 +197,8 @@ class FileSync:
             if text != self._held_text:
                 raise StaleWrite(f"{self._path} has just changed; see `gtm status` before you confirm it")
             await self._write(text, world, change, actor)
-        return len(change.removal.names) if change.removal else len(change.documents_to_write)
+        removal = change.removal
+        return len(removal.names or removal.unsigned_zones) if removal else len(change.documents_to_write)
 
     async def _plan(self) -> tuple[str, World, ResourceFileSyncPlan]:
         text = await asyncio.to_thread(read_resource_file, self._path)

@@ -4,6 +4,8 @@
 Both counts use the same reports, and neither reads health, overrides or the plan. So only a change of
 resources can fail the check. Hosts, static names and multicluster names each have their own count, so that a
 large zone does not hide the loss of its hosts.
+
+A zone that stops being signed fails the check too, because validating resolvers may then lose all its names.
 """
 
 from collections import defaultdict
@@ -21,11 +23,11 @@ from gtm.model.hosts.status import (
 )
 from gtm.model.hosts.zones import ZoneIndex, ZoneRules
 from gtm.model.ids import DnsName, DocumentKey, ServiceKey
+from gtm.model.syntax.humanize import join_names
 from gtm.model.world import World
 
 _MASS_FRACTION, _MASS_COUNT = 0.3, 3
 _ADDRESS_TYPES = frozenset({"A", "AAAA", "CNAME", "ALIAS"})
-_SHOWN_NAMES = 3
 
 StaticRecordReader = Callable[[DnsZone], RecordTypesByName]
 """Returns the record types of a zone's static names, without the addresses of its own name servers."""
@@ -46,12 +48,20 @@ class NameRemoval:
 
     names: tuple[DnsName, ...]
     extent: str
+    """How many names are removed, or '' if their number needs no confirmation."""
+    unsigned_zones: tuple[DnsName, ...]
+    """The zones that lose their signatures. gtm does not know whether their parents have a DS record."""
     resources: tuple[DocumentKey, ...]
     """The changed resources that can have caused it."""
 
     def __str__(self) -> str:
-        more = f" and {len(self.names) - _SHOWN_NAMES} more" if len(self.names) > _SHOWN_NAMES else ""
-        return f"this removes {self.extent} from DNS: {', '.join(self.names[:_SHOWN_NAMES])}{more}"
+        effects = [f"this removes {self.extent} from DNS: {join_names(self.names)}"] if self.extent else []
+        if self.unsigned_zones:
+            effects.append(
+                f"this removes the DNSSEC signatures of {join_names(self.unsigned_zones)}, so validating "
+                "resolvers fail until the parent's DS record is removed and has expired"
+            )
+        return "; ".join(effects)
 
 
 def inline_static_records(zone: DnsZone) -> RecordTypesByName:
@@ -81,14 +91,20 @@ def held_removal(
     before = _served_names(world, static_records)
     after = _served_names(world.evolve(documents=documents.finish()), static_records)
     removed, emptied = _removed_names(before, after)
-    all_removed = tuple(sorted(set().union(*removed.values())))
+    extent = _extent_to_confirm(before, removed, emptied)
+    unsigned = tuple(sorted(before.signed_zones & after.unsigned_zones))
+    if not (extent or unsigned):
+        return None
+    names = tuple(sorted(set().union(*removed.values())))
+    return NameRemoval(names=names, extent=extent, unsigned_zones=unsigned, resources=causes)
+
+
+def _extent_to_confirm(before: _ServedNames, removed: Mapping[str, set[DnsName]], emptied: set[str]) -> str:
     for kind, names in removed.items():
         total = len(set().union(*(by_kind[kind] for by_kind in before.by_source.values())))
         if is_mass_removal(len(names), total):
-            return NameRemoval(names=all_removed, extent=f"{len(names)} of {total} {kind}", resources=causes)
-    if emptied:
-        return NameRemoval(names=all_removed, extent=f"the last names of {min(emptied)}", resources=causes)
-    return None
+            return f"{len(names)} of {total} {kind}"
+    return f"the last names of {min(emptied)}" if emptied else ""
 
 
 def _loses_its_targets(world: World, new: Document) -> bool:
@@ -133,6 +149,8 @@ class _ServedNames:
     by_source: dict[_Source, defaultdict[str, set[DnsName]]] = field(default_factory=dict)
     """The names of each zone and publication, by kind."""
     static_addresses: defaultdict[_Source, set[DnsName]] = field(default_factory=lambda: defaultdict(set))
+    signed_zones: set[DnsName] = field(default_factory=set)
+    unsigned_zones: set[DnsName] = field(default_factory=set)
 
     def at_server(self, publication: str, kind: str) -> set[DnsName]:
         """Return the names that a former name of this kind can have become. It may move between zones."""
@@ -181,7 +199,10 @@ def _served_names(world: World, static_records: StaticRecordReader) -> _ServedNa
             by_kind[_STATIC].add(name)
             if not _ADDRESS_TYPES.isdisjoint(types):
                 served.static_addresses[_source_of(rules)].add(name)
-        if isinstance(rules.resource, DnsZone) and rules.resource.spec.multicluster:
+        if not isinstance(rules.resource, DnsZone):
+            continue
+        (served.signed_zones if rules.resource.spec.dnssec else served.unsigned_zones).add(rules.origin)
+        if rules.resource.spec.multicluster:
             by_kind[_MULTICLUSTER].update(
                 f"{key.name}.{key.namespace}.svc.{rules.origin}"
                 for key in _multicluster_services(world, services)

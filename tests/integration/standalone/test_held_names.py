@@ -79,3 +79,15 @@ async def test_a_host_outside_every_zone_is_an_incident_and_a_renamed_zone_is_he
         up.file.write_text(zone().replace("origin: shop.test", "origin: store.test") + services)
         assert "the last names of shop.test" in (await until_incident(up, "deletion-pending"))["summary"]
         await up.until_answer("api.shop.test", "127.0.0.8")
+
+
+async def test_a_file_that_stops_signing_a_zone_waits_for_a_confirmation(tmp_path):
+    up, service = Standalone(tmp_path), SERVICE % ("web", "www.shop.test")
+    up.file.write_text(zone().replace("spec:\n", "spec:\n  dnssec: {}\n") + service)
+    async with up.running():
+        await up.until_answer("www.shop.test", "127.0.0.8")
+        up.file.write_text(zone() + service.replace("127.0.0.8", "127.0.0.7"))
+        assert "DNSSEC signatures of shop.test" in (await until_incident(up, "deletion-pending"))["summary"]
+        assert await up.answer("www.shop.test") == ["127.0.0.8"]
+        assert (await up.gtm("confirm", "--reason", "the DS record has expired")).code == 0
+        await up.until_answer("www.shop.test", "127.0.0.7")
