@@ -409,6 +409,8 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """Whether the round trip to a peer is long enough for a larger response window."""
     denied_ports: tuple[PortNumber, ...] = ()
     """The egress and private TCP ports that keep closing connections from outside the private ranges."""
+    wasm_can_crash: bool = False
+    """Whether a replica's Envoy release can crash when it gets its first Wasm module."""
 
     @property
     def is_too_old(self) -> bool:

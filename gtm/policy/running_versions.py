@@ -1,11 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds the processes and gateways that are older than the minimum version. Pure."""
+"""Finds the processes and gateways that are older than the minimum version, or than a feature needs. Pure."""
 
 from gtm.model.document import Witness
 from gtm.model.ids import ClusterName, GatewayName, WitnessName
 from gtm.model.release import is_too_old
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
+
+WASM_FIX = "upgrade them to Envoy 1.38.2 or later"
 
 
 def process_versions(world: World) -> dict[WitnessName, str]:
@@ -26,6 +28,16 @@ def too_old_gateways(world: World) -> list[tuple[ClusterName, GatewayName]]:
         for cluster in world.gateways.keys() & world.clusters().keys()
         for name, status in world.gateways[cluster].items()
         if status.is_too_old
+    )
+
+
+def gateways_unsafe_for_wasm(world: World) -> list[str]:
+    """Return each `cluster/gateway` whose Envoy can crash when it gets its first Wasm module."""
+    return sorted(
+        f"{cluster}/{name}"
+        for cluster in world.gateways.keys() & world.clusters().keys()
+        for name, status in world.gateways[cluster].items()
+        if status.wasm_can_crash
     )
 
 

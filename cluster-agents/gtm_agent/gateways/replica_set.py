@@ -96,6 +96,7 @@ class GatewayReplicas:
             remaining=_sum_traffic_by_listener([status.remaining for status in statuses]),
             ejected=dict(sorted(ejected.items())),
             old_bootstrap=any(status.old_bootstrap for status in statuses),
+            wasm_can_crash=any(status.wasm_can_crash for status in statuses),
             counts_responses=all(status.counts_responses for status in statuses if status.connected),
             logs_handshakes=all(status.logs_handshakes for status in statuses),
             backend_traffic=self._drained_traffic(),

@@ -44,7 +44,7 @@ from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.resource import ASSIGNMENT, CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot
 from gtm.xds.resources.cluster.response_windows import ResponseWindows
 from gtm.xds.resources.listener.drain import has_drain_chain_prefix
-from gtm.xds.resources.names import ListenerName
+from gtm.xds.resources.names import WASM_CAN_CRASH, ListenerName
 from gtm.xds.server.load_reports import GatewayLoad
 from gtm_agent.gateways.denials import RepeatedDenials
 
@@ -345,6 +345,7 @@ class GatewaySession:
             remaining=dict(self._traffic_by_listener) if self._is_drained() else {},
             ejected=self._ejected if self._client.connected else {},
             old_bootstrap=bool(self.extensions) and not is_supported_bootstrap(self.extensions),
+            wasm_can_crash=WASM_CAN_CRASH in self.extensions,
             counts_responses=can_count_attempts(self.extensions),
             keeps_sessions=bool(self.extensions),
             logs_handshakes=self._client.logs_handshakes,

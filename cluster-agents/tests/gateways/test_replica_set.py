@@ -16,6 +16,7 @@ from gtm.xds.gateway.overload_manager import memory_limit_marker
 from gtm.xds.protocol.client_status import ClientStatus
 from gtm.xds.protocol.subscription import XdsNack
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot, make_snapshot
+from gtm.xds.resources.names import WASM_CAN_CRASH
 from gtm.xds.server.snapshot_cache import SnapshotCache
 from gtm.xds.snapshot import build_snapshot
 from gtm_agent.gateways.replica_set import GatewayReplicas, gateway_of
@@ -178,3 +179,12 @@ async def test_the_status_has_the_lowest_memory_limit_that_a_replica_reports() -
         replicas.set_extensions(f"eu-gw.{number}", frozenset({marker}))
         replicas.record_status(f"eu-gw.{number}", ClientStatus(connected=True))
         assert replicas.status.memory_limit_mib == lowest
+
+
+async def test_a_gateway_reports_that_wasm_can_crash_any_of_its_replicas() -> None:
+    gateway = Stage().gateway
+    for replica, limitations in (("eu-gw.new", ()), ("eu-gw.old", (WASM_CAN_CRASH,))):
+        gateway.set_extensions(replica, frozenset({"envoy.filters.http.wasm", *limitations}))
+        gateway.record_status(replica, ClientStatus(connected=True))
+        assert gateway.status.wasm_can_crash == bool(limitations)
+    gateway.close()

@@ -20,7 +20,7 @@ class PreviewResponse:
 
     def __init__(self, manager: Manager) -> None:
         self.world, self._plan = manager.world, manager.plan
-        self._observes_by_default = quorum_facts_of(manager).observes_by_default
+        self.observes_by_default = quorum_facts_of(manager).observes_by_default
         self._started_at = time.monotonic()
 
     async def fields(
@@ -38,7 +38,7 @@ class PreviewResponse:
             documents_to_write,
             keys_to_delete,
             self._plan,
-            observe_by_default=self._observes_by_default,
+            observe_by_default=self.observes_by_default,
             time_limit_s=min(TIME_LIMIT_S, left_s),
         )
         findings = list(map(str, other_findings))

@@ -28,17 +28,18 @@ from gtm.control.diagnostics.service_health import (
 from gtm.control.diagnostics.standbys import recovery_problems, services_with_standby
 from gtm.incidents.certificates import overdue_certificates, server_certificate_incidents
 from gtm.incidents.unserved_hosts import unserved_host_incidents
-from gtm.model.document import Cluster
+from gtm.model.document import Cluster, WasmPlugin
 from gtm.model.expiry import CertificateDates
 from gtm.model.ids import RuleId, Sentence, ServiceKey, UnixTime
 from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.report import SUGGESTED_WORKERS, BbrState
 from gtm.model.syntax.humanize import join_names
 from gtm.model.world import World
+from gtm.policy.running_versions import WASM_FIX, gateways_unsafe_for_wasm
 from gtm.recovery.plans.readiness.evidence import Observer
 from gtm.recovery.plans.readiness.sites import without_outages_of
 from gtm.routing.compute import PlanCache, ReplanResult, replan
-from gtm.routing.simulation.etcd_members import EtcdMembers
+from gtm.routing.simulation.etcd_members import EtcdMembers, sites_by_member_name
 from gtm.routing.simulation.loss_verdict import (
     ETCD_CAUSES,
     Cause,
@@ -179,7 +180,9 @@ def recovery(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 
 def gateways(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
-    """Each cluster has two gateways, so that restarting one does not take the cluster out of rotation."""
+    """Each cluster has two gateways, so that one can restart, and no WasmPlugin can crash a gateway."""
+    if fleet.world.documents_of(WasmPlugin) and (unsafe := gateways_unsafe_for_wasm(fleet.world)):
+        yield f"loading a WasmPlugin can crash these gateways: {join_names(unsafe)}", WASM_FIX
     for name in fleet.active_clusters():
         profile = fleet.world.profiles.get(name)
         replicas = sum(status.connected for status in fleet.world.gateways.get(name, {}).values())
@@ -332,7 +335,7 @@ def memory(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
 
 
 def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
-    """etcd keeps its quorum after the loss of any one host, has space left, and restricts access."""
+    """etcd keeps its quorum after the loss of any one host or site, has space left, and restricts access."""
     if fleet.etcd_exposure:
         yield from fleet.etcd_exposure.risks()
     yield from database_risks(fleet.database)
@@ -346,14 +349,31 @@ def store(fleet: DoctorInput) -> Iterator[ProblemAndFix]:
             yield f"{problem} (withoutQuorum: hold)", "restore etcd"
     if fleet.etcd_members is None:
         yield "the etcd member list is unavailable", "see `gtm status`"
-    elif fleet.etcd_members:
-        host, count = Counter(member.peer_host for member in fleet.etcd_members).most_common(1)[0]
-        if 2 * (len(fleet.etcd_members) - count) <= len(fleet.etcd_members):
-            problem = (
-                f"{host} runs {count} of {len(fleet.etcd_members)} etcd members: if it goes down, "
-                "routing is frozen"
+    elif voters := [member for member in fleet.etcd_members if not member.is_learner]:
+        yield from _quorum_problems(fleet, voters)
+
+
+def _quorum_problems(fleet: DoctorInput, voters: Sequence[Member]) -> Iterator[ProblemAndFix]:
+    """Report the host or site whose loss leaves no majority. A member's name tells its site."""
+    effect = "if it goes down, routing is frozen and no change can be made"
+    fix, total = "run three members at three sites", len(voters)
+    host, count = Counter(member.peer_host for member in voters).most_common(1)[0]
+    if 2 * count >= total:
+        yield f"{host} runs {count} of {total} etcd members: {effect}", fix
+    elif fleet.etcd is not None:
+        views = fleet.replan_result.plan_cache.fleet.cluster_views
+        site_of = sites_by_member_name(fleet.world, {name: view.site for name, view in views.items()})
+        sites = Counter(site_of[member.name] for member in voters if member.name in site_of)
+        site, count = (sites.most_common(1) or [("", 0)])[0]
+        unlocated = sorted(member.name or member.peer_host for member in voters if member.name not in site_of)
+        if 2 * count >= total:
+            yield f"site {site} has {count} of {total} etcd members: {effect}", fix
+        elif 2 * (count + len(unlocated)) >= total:
+            unknown = f"the site of etcd member {join_names(unlocated)} is unknown"
+            yield (
+                f"{unknown}, so the loss of one site may freeze routing",
+                "name each member after its site, or check the members' sites and accept this risk",
             )
-            yield f"{problem} and no change can be made", "run three members at three sites"
 
 
 def identities(fleet: DoctorInput) -> Iterator[ProblemAndFix]:

@@ -14,7 +14,7 @@ from gtm.control.writes.findings import gateway_use_of, resource_findings
 from gtm.control.writes.gateway_check import check_gateway_config
 from gtm.control.writes.name_removals import find_name_removal
 from gtm.control.writes.restrictions import check_restrictions
-from gtm.control.writes.running_processes import check_running_processes
+from gtm.control.writes.running_processes import check_new_plugins, check_running_processes
 from gtm.control.writes.transactions import check_not_emptying, is_missing_from_store
 from gtm.dns.zones.size_limits import check_zone_sizes
 from gtm.model.document import DnsPublication, Document, GlobalService, Witness
@@ -59,12 +59,22 @@ class ResourceChangePreview:
 
 
 def prepare_text(
-    world: World, manifest_text: str, keys_to_delete: Collection[DocumentKey] = (), confirmed_digest: str = ""
+    world: World,
+    manifest_text: str,
+    keys_to_delete: Collection[DocumentKey] = (),
+    confirmed_digest: str = "",
+    *,
+    observe_by_default: bool = False,
 ) -> ResourceChangePreview:
     """Plan applying the manifests in `manifest_text`. Raises ConfigError with all their validation errors."""
     documents, findings = _load(world, manifest_text)
     return prepare(
-        world, documents, keys_to_delete, load_findings=findings, confirmed_digest=confirmed_digest
+        world,
+        documents,
+        keys_to_delete,
+        load_findings=findings,
+        confirmed_digest=confirmed_digest,
+        observe_by_default=observe_by_default,
     )
 
 
@@ -106,10 +116,11 @@ def prepare(
     load_findings: Sequence[Finding] = (),
     is_restore: bool = False,
     confirmed_digest: str = "",
+    observe_by_default: bool = False,
 ) -> ResourceChangePreview:
     """Plan writing `documents` and deleting `keys_to_delete`.
 
-    `load_findings` are listed first in the result.
+    `load_findings` are listed first in the result. `observe_by_default` is the manager's `mode: observe`.
     """
     new_world = with_changes_applied(world, documents, keys_to_delete)
     current_documents = world.documents
@@ -136,21 +147,12 @@ def prepare(
     )
     active = plan_active_records(world, documents, keys_to_delete)
     new_findings += [*active.errors, *active.findings, *_leftover_record_warnings(world, keys_to_delete)]
-    new_findings += check_running_processes(world, documents)
+    new_findings += [*check_running_processes(world, documents), *check_new_plugins(world, documents)]
     new_findings += [] if is_restore else check_restrictions(world, new_world)
     new_findings += check_gateway_config(world, documents, keys_to_delete, is_restore=is_restore)
     new_findings += check_secret_owners(world, documents, is_restore=is_restore)
     errors = [str(finding) for finding in new_findings if finding.severity is Severity.ERROR]
-    errors += [
-        (
-            f"{document.key}: spec.mode: observe removes the service from DNS and the gateways, and "
-            "it may be serving traffic"
-        )
-        for document in documents
-        if _is_in_observe_mode(document)
-        and document.key in current_documents
-        and not _is_in_observe_mode(current_documents[document.key])
-    ]
+    errors += _newly_observed(world, documents, observe_by_default=observe_by_default)
     old_findings = set[str]()
     if errors:
         old = resource_findings(list(current_documents.values()), world.created, changed_documents=())
@@ -207,5 +209,21 @@ def with_changes_applied(
     return world.evolve(documents=changed.finish())
 
 
-def _is_in_observe_mode(document: Document) -> bool:
-    return isinstance(document, GlobalService) and document.spec.mode == "observe"
+def _newly_observed(
+    world: World, documents: Iterable[Document], *, observe_by_default: bool
+) -> Iterator[str]:
+    """Yield a failed safety check for each served service that a change puts into observe mode."""
+    observing = ("observe", None) if observe_by_default else ("observe",)
+    for new in documents:
+        old = world.documents.get(new.key)
+        if (
+            isinstance(new, GlobalService)
+            and isinstance(old, GlobalService)
+            and new.spec.mode in observing
+            and old.spec.mode not in observing
+        ):
+            cause = "spec.mode: observe" if new.spec.mode else "the fleet's default mode, observe,"
+            yield (
+                f"{new.key}: {cause} removes the service from DNS and the gateways, and "
+                "it may be serving traffic"
+            )

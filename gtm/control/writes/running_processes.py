@@ -7,12 +7,13 @@ That process would keep planning without the resource, so replicas would route d
 from collections.abc import Iterable, Iterator, Mapping
 
 from gtm import __version__
-from gtm.model.document import Cluster, Document
+from gtm.model.document import Cluster, Document, WasmPlugin
 from gtm.model.document.added_fields import used_additions
 from gtm.model.release import release_of
+from gtm.model.syntax.humanize import join_names
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on
-from gtm.policy.running_versions import process_versions
+from gtm.policy.running_versions import WASM_FIX, gateways_unsafe_for_wasm, process_versions
 
 
 def check_running_processes(world: World, documents: Iterable[Document]) -> Iterator[Finding]:
@@ -30,6 +31,18 @@ def check_running_processes(world: World, documents: Iterable[Document]) -> Iter
         if lacks_trust_domain and document.metadata.name in world.profiles:
             message = "is missing, but the cluster has an agent"
             yield finding_on(Severity.ERROR, document, "spec.trustDomain", message, "add its trust domain")
+
+
+def check_new_plugins(world: World, documents: Iterable[Document]) -> Iterator[Finding]:
+    """Yield an error for each new WasmPlugin that can crash a gateway, which all services share.
+
+    A stored plugin may restrict access, so it keeps running and stays editable.
+    """
+    for document in documents:
+        is_new_plugin = isinstance(document, WasmPlugin) and document.key not in world.documents
+        if is_new_plugin and (unsafe := gateways_unsafe_for_wasm(world)):
+            message = f"loading it can crash these gateways: {join_names(unsafe)}"
+            yield finding_on(Severity.ERROR, document, "", message, WASM_FIX)
 
 
 def unreadable_fields(

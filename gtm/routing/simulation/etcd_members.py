@@ -50,7 +50,7 @@ def etcd_without_sites(
     current = {member.name for member in members.probed if member.has_leader and not member.is_learner}
     if not current or not members.listed:
         return EtcdAfterLoss(problem=(Readiness.UNKNOWN, "the state of etcd's members is unknown"))
-    site_of = _sites_by_member_name(world, site_by_cluster)
+    site_of = sites_by_member_name(world, site_by_cluster)
     elsewhere = [name for name in members.listed if site_of.get(name) not in lost_sites]
     if survivors := [name for name in elsewhere if name in current and name in site_of]:
         if 2 * len(survivors) > len(members.listed):
@@ -73,7 +73,7 @@ def etcd_without_sites(
     return EtcdAfterLoss(problem=(Readiness.NOT_READY, reason))
 
 
-def _sites_by_member_name(world: World, site_by_cluster: Mapping[str, str]) -> dict[str, str]:
+def sites_by_member_name(world: World, site_by_cluster: Mapping[str, str]) -> dict[str, str]:
     """The chart and the systemd unit name a member after its site, and the installer after its cluster."""
     site_by_witness = {name: witness.site for name, witness in world.witnesses().items()}
     sites = {*site_by_witness.values(), *site_by_cluster.values()}

@@ -13,7 +13,7 @@ from tests.support.waiting import until_answered
 pytestmark = pytest.mark.integration
 
 
-def _served(mode: str, host: str = HOST) -> str:
+def _served(mode: str | None, host: str = HOST) -> str:
     ports = [{"name": "http", "port": 80, "protocol": "HTTP"}]
     document = {
         "apiVersion": "gtm.internal/v1alpha1",
@@ -51,9 +51,16 @@ async def test_nothing_is_published_until_a_service_opts_in(stage: Stage) -> Non
         assert set(addresses(await stage.until_resolved(node))) <= set(ADDRESSES.values())
         assert (await gtm("dns", "compare", "--resolver", live)).code == 0
         await until_answered(lambda: _has_cluster(follower.taken[-1].of(CLUSTER)))
-        back = await gtm("apply", "-f", "-", stdin=_served("observe"))
-        assert back.code == 3
-        assert "removes the service from DNS" in back.err
+        for mode in ("observe", None):
+            back = await gtm("apply", "-f", "-", stdin=_served(mode))
+            assert back.code == 3
+            assert "removes the service from DNS" in back.err
+        rollback = await gtm("rollback", str(await _last_record(gtm)), "--reason", "test")
+        assert (rollback.code, "removes the service from DNS" in rollback.err + rollback.out) == (3, True)
+
+
+async def _last_record(gtm: Command) -> int:
+    return max(row["record"] for row in (await gtm("audit", "-o", "json")).json())
 
 
 async def _has_cluster(names: object) -> bool:

@@ -6,11 +6,13 @@ from msgspec.structs import replace
 
 from gtm.control.diagnostics.doctor import DoctorInput, Risk, find_risks, find_suggestions
 from gtm.identity.trust_bundle import bundle_from_pem, render_bundle
-from gtm.model.document import DnsZone
+from gtm.model.document import DnsZone, WasmPlugin
+from gtm.model.outage import MemberHealth
 from gtm.model.persistent_map import Map
 from gtm.model.report import BbrState, ClusterProfile, Gateway, GatewayPorts, GatewayStatus
 from gtm.model.vote import GatewayReachability, NetworkPolicyConflict, Vantage
 from gtm.model.world import World
+from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.store.protocol import Member
 from tests.simulation.scripted import ScriptedFleet
 from tests.support import fleet_records
@@ -162,6 +164,42 @@ def test_members_of_etcd_on_one_host(world: World, hosts: list[str], finding: st
     found = told(world, etcd_members=tuple(Member(str(number), host) for number, host in enumerate(hosts)))
     assert [rule for rule, _ in found] == (["store"] if finding else [])
     assert not finding or finding in found[0][1]
+
+
+@pytest.mark.parametrize(
+    ("names", "finding"),
+    [
+        (["s1", "s2", "s3"], ""),
+        (["s1", "m1", "s2"], "site s1 has 2 of 3 etcd members"),
+        (["s1", "m1", "s2", "m2", "eu"], ""),
+        (["s1", "s2", "s3", "eu", "other"], ""),
+        (["s1", "s2", "other"], "the site of etcd member other is unknown"),
+        (["a", "b", "c"], "the site of etcd member a, b, c is unknown"),
+    ],
+)
+def test_members_of_etcd_on_different_hosts_of_one_site(world: World, names: list[str], finding: str) -> None:
+    members = tuple(Member(name, f"10.0.0.{number}") for number, name in enumerate(names))
+    probed = [MemberHealth(name=name, responds=True, has_leader=True) for name in names]
+    found = told(world, etcd_members=members, etcd=EtcdMembers(probed=probed, listed=names))
+    assert [finding in what for rule, what in found if rule == "store"] == ([True] if finding else [])
+
+
+def test_a_learner_does_not_count_towards_the_quorum(world: World) -> None:
+    members = (Member("a", "a"), Member("b", "b"), Member("c", "c", is_learner=True))
+    ((_, problem),) = told(world, etcd_members=members)
+    assert "runs 1 of 2" in problem
+
+
+def test_a_plugin_on_an_envoy_that_it_can_crash(world: World) -> None:
+    old = world.evolve(gateways=Map(eu=Map(gw=GatewayStatus(connected=True, wasm_can_crash=True))))
+    assert told(old) == []
+    plugin = WasmPlugin.model_validate(
+        {"metadata": {"namespace": "shop", "name": "login"}, "spec": {"url": "oci://example.com/login:v1"}}
+    )
+    documents = world.documents.set(plugin.key, plugin)
+    assert told(world.evolve(documents=documents)) == []
+    ((rule, problem),) = told(old.evolve(documents=documents))
+    assert (rule, "eu/gw" in problem) == ("gateways", True)
 
 
 def test_what_ends_soon_and_what_differs(world: World) -> None:

@@ -4,10 +4,11 @@
 import pytest
 
 from gtm import __version__
-from gtm.control.writes.plan_change import prepare_text
+from gtm.control.writes.plan_change import prepare_text, with_changes_applied
 from gtm.model.document.added_fields import ADDED_IN
 from gtm.model.persistent_map import Map
 from gtm.model.release import MINIMUM_VERSION
+from gtm.model.report import GatewayStatus
 from gtm.model.vote import WitnessHeartbeat
 from tests.support.fleet_records import profile
 from tests.support.regions import CLOUD_REGIONS, regional_service
@@ -36,6 +37,12 @@ metadata: {name: default}
 spec:
   localities: [{name: eu, locality: {region: eu}}]
   default: eu
+"""
+PLUGIN = """
+apiVersion: extensions.istio.io/v1alpha1
+kind: WasmPlugin
+metadata: {namespace: demo, name: login}
+spec: {url: "oci://registry.example.com/first:v1"}
 """
 SITE = "{kind: Cluster, metadata: {name: eu-central-1}, spec: {locality: {region: eu-central-1}}}"
 
@@ -69,6 +76,21 @@ def test_an_addition_is_rejected_until_every_process_reads_it(monkeypatch, addit
     assert prepare_text(running("w-b"), without_it).failed_checks == []
     (rejection,) = prepare_text(running("w-b"), manifest).failed_checks
     assert f"{addition} needs gtm {__version__}, so these processes cannot read it: w-b" in rejection
+
+
+def test_a_new_wasm_plugin_is_rejected_while_it_can_crash_a_gateway():
+    def with_envoy(**status):
+        world = with_changes_applied(running(), prepare_text(running(), SITE).documents)
+        return world.evolve(gateways=Map({"eu-central-1": Map(gw=GatewayStatus(connected=True, **status))}))
+
+    assert prepare_text(with_envoy(), PLUGIN).failed_checks == []
+    old = with_envoy(wasm_can_crash=True)
+    prepared = prepare_text(old, PLUGIN)
+    (rejection,) = prepared.failed_checks
+    assert "eu-central-1/gw" in rejection
+    assert "1.38.2" in rejection
+    stored = with_changes_applied(old, prepared.documents)
+    assert prepare_text(stored, PLUGIN.replace("first", "second")).failed_checks == []
 
 
 def test_the_short_form_needs_no_cluster_resources():
