@@ -145,9 +145,7 @@ def _previous_incident(facts: LocalProcessHealth, services: Iterable[ServiceName
         (
             incident
             for incident in facts.previous_incidents
-            if incident.kind in (_ERRORS, _MISSING)
-            and incident.id != f"{incident.kind}/more"
-            and not names.isdisjoint(incident.services)
+            if incident.kind in (_ERRORS, _MISSING) and not names.isdisjoint(incident.services)
         ),
         None,
     )

@@ -1,8 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """The entry points: all incidents and all planned activity of one planning cycle."""
 
-import math
-from collections import Counter
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
@@ -25,6 +23,7 @@ from gtm.incidents.control_plane import (
 from gtm.incidents.dns import dns_incidents, removed_name_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.failed_links import failed_link_incidents
+from gtm.incidents.folding import urgency
 from gtm.incidents.forced_up import forced_up_incidents
 from gtm.incidents.held_deletions import held_deletion_incidents
 from gtm.incidents.late_checks import late_check_incidents
@@ -51,50 +50,13 @@ from gtm.incidents.targets import target_incidents
 from gtm.incidents.undone_changes import undo_incidents
 from gtm.incidents.unmatched_services import unmatched_service_incidents
 from gtm.incidents.unserved_hosts import unserved_host_incidents
-from gtm.incidents.wording import abbreviate_names
-from gtm.model.incident import Activity, Incident, IncidentSeverity
+from gtm.model.incident import Activity, Incident
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 from gtm.policy.analysis.workload_identity import unenforced_policy_alerts
 from gtm.recovery.plans.readiness.evidence import Observer
 
 HEALTHY_PROCESS = LocalProcessHealth()
-MAX_PER_KIND = 10
-"""Further incidents of a kind that each service can have are folded into one."""
-_MAX_QUOTED = 10
-"""The folded incident quotes this many summaries, because a summary names the change behind an outage."""
-_PER_SERVICE_KINDS = frozenset(
-    {
-        "service-down",
-        "no-active-cluster",
-        "active-unconfirmed",
-        "active-down",
-        "active-closed",
-        "port-closed",
-        "access-closed",
-        "switchover-unfinished",
-        "several-leaders",
-        "no-leader",
-        "leader-check-unsupported",
-        "standby-unreachable",
-        "failover-held",
-        "host-failing",
-        "recovery-not-ready",
-        "active-is-standby",
-        "two-primaries",
-        "target-unresolved",
-        "service-errors",
-        "service-missing",
-        "service-unmatched",
-        "client-errors",
-        "resource-warning",
-        "rollout-paused",
-        "rollout-rolled-back",
-        "change-undone",
-        "undo-failed",
-        "deletion-blocked",
-    }
-)
 _PLAN_TIME_TOLERANCE_S = 60.0
 """A calendar that is this close to the process's clock is used as it is, so that managers agree."""
 
@@ -102,7 +64,7 @@ _PLAN_TIME_TOLERANCE_S = 60.0
 def compute_incidents(
     world: World, plan: RoutingPlan, process_facts: LocalProcessHealth = HEALTHY_PROCESS
 ) -> list[Incident]:
-    """Return the active incidents: the most severe first, then the oldest."""
+    """Return all active incidents, unfolded: the most severe first, then the oldest."""
     blocked = {incident.services[0]: incident for incident in policy_incidents(world, plan)}
     is_connected = process_facts.is_etcd_connected
 
@@ -151,8 +113,7 @@ def compute_incidents(
         for incident in with_closed_access(incidents, world, plan, process_facts)
     ]
     unique = {incident.id: with_never_worked(incident, world, plan) for incident in incidents}
-    ordered = sorted(_with_unix_start_times(unique.values(), world, process_facts), key=_urgency)
-    return sorted(_fold_excess(ordered), key=_urgency)
+    return sorted(_with_unix_start_times(unique.values(), world, process_facts), key=urgency)
 
 
 def compute_activity(world: World, process_facts: LocalProcessHealth = HEALTHY_PROCESS) -> list[Activity]:
@@ -204,16 +165,6 @@ def _as_last_known(incident: Incident) -> Incident:
     )
 
 
-def _urgency(incident: Incident) -> tuple[bool, bool, float]:
-    """Without etcd, all other incidents are out of date, so that one comes first."""
-    started_s = math.inf if incident.started_s is None else incident.started_s
-    return (
-        incident.severity is not IncidentSeverity.CRITICAL,
-        not incident.kind.startswith("etcd-"),
-        started_s,
-    )
-
-
 def _unix_time(plan_time: float, world: World, process_facts: LocalProcessHealth) -> float:
     """Date a plan time. Since the last outage, this process's clock outranks a calendar that is far off."""
     calendar = world.calendar
@@ -237,29 +188,3 @@ def _with_unix_start_times(
             else process_facts.unix_time_s
         )
         yield replace(incident, started_s=first_seen.get(incident.id) or recorded_s)
-
-
-def _fold_excess(incidents: Iterable[Incident]) -> Iterator[Incident]:
-    counts = Counter[str]()
-    excess: dict[str, list[Incident]] = {}
-    for incident in incidents:
-        counts[incident.kind] += 1
-        if incident.kind in _PER_SERVICE_KINDS and counts[incident.kind] > MAX_PER_KIND:
-            excess.setdefault(incident.kind, []).append(incident)
-        else:
-            yield incident
-    for kind, rest in excess.items():
-        if len(rest) == 1:
-            yield rest[0]
-            continue
-        services = sorted({service for incident in rest for service in incident.services})
-        yield replace(
-            rest[0],
-            id=f"{kind}/more",
-            summary=f"{len(rest)} more incidents of the kind {kind}: {abbreviate_names(services)}",
-            services=tuple(services),
-            clusters=tuple(sorted({cluster for incident in rest for cluster in incident.clusters})),
-            effect=f"They include: {'; '.join(incident.summary for incident in rest[:_MAX_QUOTED])}.",
-            reaction="",
-            next_step="`gtm status -o json` lists their services. Run `gtm explain SERVICE`.",
-        )

@@ -27,6 +27,7 @@ from gtm.control.views.sampling import MAX_PAUSE_S, PAUSE_FACTOR, is_small_state
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.incidents.dns import remember_removed_hosts, remember_unexported_hosts
 from gtm.incidents.facts import LocalProcessHealth
+from gtm.incidents.folding import fold_excess
 from gtm.incidents.resources import routing_findings
 from gtm.incidents.shutdowns import services_shut_down
 from gtm.incidents.wording import alert_text
@@ -50,6 +51,7 @@ class IncidentTracker:
     def __init__(self, manager: Manager) -> None:
         self._manager = manager
         self._incidents: list[Incident] = []
+        self._unfolded: list[Incident] = []
         self._inputs: tuple[World, RoutingPlan, LocalProcessHealth] | None = None
         self._findings: list[Finding] = []
         self._removed_hosts: Mapping[DnsName, ServiceName] = {}
@@ -107,11 +109,12 @@ class IncidentTracker:
                     )
                 with_history = replace(
                     facts,
-                    previous_incidents=self._incidents,
+                    previous_incidents=self._unfolded,
                     service_by_removed_host=self._removed_hosts,
                     unexported_hosts=self._unexported_hosts,
                 )
-                self._incidents = compute_incidents(world, plan, with_history)
+                self._unfolded = compute_incidents(world, plan, with_history)
+                self._incidents = fold_excess(self._unfolded)
                 self._inputs = world, plan, facts
                 is_large = len(plan.services) * len(plan.clusters) > LARGE_FLEET
                 self._reuse_until = time.monotonic() + MAX_REUSE_S if is_large else 0.0

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from gtm.control.views.traffic import TrafficTable
-from gtm.incidents import compute
+from gtm.incidents import compute, folding
 from gtm.incidents.change_verdict import UnknownCause, Verdict, judge
 from gtm.incidents.shutdowns import services_shut_down
 from gtm.incidents.undo_machine import advance
@@ -69,12 +69,12 @@ def test_a_deliberate_change_of_the_whole_fleet_does_not_hide_a_later_outage():
 
 
 def test_the_summary_of_excess_incidents_names_their_changes(monkeypatch):
-    monkeypatch.setattr(compute, "MAX_PER_KIND", 0)
+    monkeypatch.setattr(folding, "_MAX_WITH_CHANGES", 0)
     streams = Streams()
     streams.change(WEB, CART)
     streams.run(120, calls(4), calls(4, service=CART)).change(WEB)
     streams.run(40, calls(4, 403), calls(4, service=CART)).change(CART)
-    [summary] = streams.run(30, calls(4, 403), calls(4, 403, CART)).incidents
+    [summary] = folding.fold_excess(streams.run(30, calls(4, 403), calls(4, 403, CART)).incidents)
     assert (summary.id, summary.services) == ("service-errors/more", (CART, WEB))
     named = re.findall(r"(\S+) fail after audit record (\d)", summary.effect)
     assert sorted(named) == [(CART, "3"), (WEB, "2")]

@@ -1,0 +1,98 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Orders the incidents, and bounds the list that a process shows.
+
+Only the shown list is folded. The next cycle needs each incident's start, to tell which changes preceded it.
+"""
+
+import math
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Sequence
+
+from msgspec.structs import replace
+
+from gtm.incidents.wording import abbreviate_names
+from gtm.model.incident import Incident, IncidentSeverity
+
+_MAX_PER_KIND = 10
+"""Further incidents of a kind that each service can have are folded into one."""
+_MAX_WITH_CHANGES = 100
+"""Up to this many of a kind are listed, if each further one adds an audit record or a rollback command."""
+_MAX_QUOTED = 10
+_CHANGE_REFERENCE = re.compile(r"\b(?:record|rollback) \d+")
+_PER_SERVICE_KINDS = frozenset(
+    {
+        "service-down",
+        "no-active-cluster",
+        "active-unconfirmed",
+        "active-down",
+        "active-closed",
+        "port-closed",
+        "access-closed",
+        "switchover-unfinished",
+        "several-leaders",
+        "no-leader",
+        "leader-check-unsupported",
+        "standby-unreachable",
+        "failover-held",
+        "host-failing",
+        "recovery-not-ready",
+        "active-is-standby",
+        "two-primaries",
+        "target-unresolved",
+        "service-errors",
+        "service-missing",
+        "service-unmatched",
+        "client-errors",
+        "resource-warning",
+        "rollout-paused",
+        "rollout-rolled-back",
+        "change-undone",
+        "undo-failed",
+        "deletion-blocked",
+    }
+)
+
+
+def urgency(incident: Incident) -> tuple[bool, bool, float]:
+    """Without etcd, all other incidents are out of date, so that one comes first."""
+    started_s = math.inf if incident.started_s is None else incident.started_s
+    return (
+        incident.severity is not IncidentSeverity.CRITICAL,
+        not incident.kind.startswith("etcd-"),
+        started_s,
+    )
+
+
+def fold_excess(incidents: Iterable[Incident]) -> list[Incident]:
+    """Return the list to show. `incidents` are in the order of their urgency."""
+    listed: list[Incident] = []
+    counts = Counter[str]()
+    references, excess = defaultdict[str, set[str]](set), defaultdict[str, list[Incident]](list)
+    for incident in incidents:
+        kind, text = incident.kind, f"{incident.summary} {incident.effect} {incident.next_step}"
+        added = set(_CHANGE_REFERENCE.findall(text.lower())) - references[kind]
+        if kind in _PER_SERVICE_KINDS and counts[kind] >= (_MAX_WITH_CHANGES if added else _MAX_PER_KIND):
+            excess[kind].append(incident)
+        else:
+            listed.append(incident)
+            counts[kind] += 1
+            references[kind] |= added
+    return sorted([*listed, *map(_summarize, excess.values())], key=urgency)
+
+
+def _summarize(incidents: Sequence[Incident]) -> Incident:
+    first = incidents[0]
+    if len(incidents) == 1:
+        return first
+    services = sorted({service for incident in incidents for service in incident.services})
+    return replace(
+        first,
+        id=f"{first.kind}/more",
+        summary=f"{len(incidents)} more incidents of the kind {first.kind}: {abbreviate_names(services)}",
+        services=tuple(services),
+        clusters=tuple(sorted({cluster for incident in incidents for cluster in incident.clusters})),
+        effect=f"They include: {'; '.join(incident.summary for incident in incidents[:_MAX_QUOTED])}.",
+        reaction="",
+        next_step="`gtm status -o json` lists their services. Run `gtm explain SERVICE`.",
+    )
