@@ -41,10 +41,20 @@ class _Rule(NamedTuple):
 
 @dataclass(slots=True)
 class _Outcome:
-    """The callers for which some rule of a host and port works, and each failed rule's conditions."""
+    """The callers for which some rule of a host and port works, and each failed rule's conditions.
+
+    `uncounted` has the callers that are routed to each subset whose endpoints are unknown.
+    """
 
     working: Callers = _NOBODY
     failures: list[tuple[Hashable, str, Callers]] = field(default_factory=list)
+    uncounted: dict[str, Callers] = field(default_factory=lambda: defaultdict(frozenset))
+
+
+class _Cause(NamedTuple):
+    scope: str
+    reason: str
+    is_certain: bool = True
 
 
 class GatewayChange:
@@ -53,7 +63,7 @@ class GatewayChange:
     def __init__(self, change: PlannedChange) -> None:
         memo = Memo()
         self._before = Reachability(change.before, memo)
-        self._after = Reachability(change.after, memo.next_generation())
+        self._after = Reachability(change.after, memo.next_generation(), counted=self._before)
         old, new = self._before.services, self._after.services
         documents = (change.before.world.global_services(), change.after.world.global_services())
         self._reconfigured = {
@@ -85,26 +95,27 @@ class GatewayChange:
         )
 
     def losses(self) -> Iterator[Loss]:
-        """Yield the hosts whose requests have a destination before the change, and lose it."""
+        """Yield the hosts whose requests have a destination before the change, and lose it or may."""
         for key, service in self._before.services.items():
             if not (self._rescoped or key in self._changed):
                 continue
-            hosts_by_cause = defaultdict[tuple[str, str], dict[str, None]](dict)
+            hosts_by_cause = defaultdict[_Cause, dict[str, None]](dict)
             for port in service.ports:
                 for host in (*service.hosts.public, *service.hosts.attached, *service.hosts.domains):
                     for cause in self._causes(service, port, host):
                         hosts_by_cause[cause][host] = None
-            for (scope, reason), hosts in hosts_by_cause.items():
+            for (scope, reason, is_certain), hosts in hosts_by_cause.items():
                 yield Loss(
                     kind=LossKind.DESTINATION,
                     service=str(key),
                     hosts=tuple(hosts),
                     reason=reason,
                     scope=scope,
+                    is_certain=is_certain,
                 )
 
-    def _causes(self, service: Service, port: ServicePortConfig, host: str) -> Iterator[tuple[str, str]]:
-        """Yield the scope and the reason of each loss of one host and port."""
+    def _causes(self, service: Service, port: ServicePortConfig, host: str) -> Iterator[_Cause]:
+        """Yield the cause of each loss of one host and port."""
         old = _outcome(self._before, service.key, port.number, host)
         served = old.working & self._remaining
         at_risk = served - _PUBLIC if host in self._direct_hosts else served
@@ -119,18 +130,24 @@ class GatewayChange:
             reason = (
                 "the service would no longer be served" if is_deleted else "no gateway would route this host"
             )
-            yield _describe_callers(at_risk, served), reason
+            yield _Cause(_describe_callers(at_risk, served), reason)
             return
         successor = _successor(service, port, self._after.services[owner])
         if successor is None:
             name = f"port {port.number}"
             name += f" with gateway port {port.gateway_port}" if port.gateway_port else ""
-            yield on_port.strip(), f"{owner} would no longer serve {port.protocol.upper()} on {name}"
+            yield _Cause(on_port.strip(), f"{owner} would no longer serve {port.protocol.upper()} on {name}")
             return
         new = _outcome(self._after, owner, successor.number, new_host)
         for (is_partial, reason), lost in _new_failures(old, new, at_risk).items():
             some = "for some requests " if is_partial else ""
-            yield f"{on_port}{some}{_describe_callers(lost, served)}".strip(), reason
+            yield _Cause(f"{on_port}{some}{_describe_callers(lost, served)}".strip(), reason)
+        for subset, callers in new.uncounted.items():
+            if routed := callers & at_risk & new.working:
+                reason = f"traffic would go to {subset}, whose new labels may select no endpoint"
+                yield _Cause(
+                    f"{on_port}{_describe_callers(routed, served)}".strip(), reason, is_certain=False
+                )
 
 
 def _new_failures(old: _Outcome, new: _Outcome, served: Callers) -> dict[tuple[bool, str], Callers]:
@@ -211,6 +228,8 @@ def _lacks_identities(service: Service, port: ServicePortConfig) -> bool:
 def _add_rule(
     outcome: _Outcome, rule: _Rule, fleet: Reachability, callers: Callers, *, is_public: bool
 ) -> None:
+    for each in filter(fleet.is_uncounted, rule.destinations):
+        outcome.uncounted[f"subset {each.subset} of {each.service}"] |= _PUBLIC if is_public else callers
     results = [fleet.failures_of(each, is_public=is_public) for each in rule.destinations]
     for failures in results or [{}]:
         failed = _NOBODY

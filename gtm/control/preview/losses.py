@@ -33,6 +33,7 @@ class Loss:
     hosts: tuple[DnsName, ...]
     reason: str
     scope: str = ""
+    is_certain: bool = True
 
 
 def describe_losses(world: World, losses: Sequence[Loss]) -> Iterator[str]:
@@ -49,7 +50,8 @@ def describe_losses(world: World, losses: Sequence[Loss]) -> Iterator[str]:
 def describe_loss(loss: Loss) -> str:
     service = f"{loss.service}: " if loss.service else ""
     lost = f"{'its' if len(loss.hosts) == 1 else 'their'} {loss.kind} {loss.scope}".rstrip()
-    return f"{service}{join_names(loss.hosts, _MAX_NAMES)} would lose {lost}: {loss.reason}"
+    verb = "would" if loss.is_certain else "may"
+    return f"{service}{join_names(loss.hosts, _MAX_NAMES)} {verb} lose {lost}: {loss.reason}"
 
 
 def requests_per_second(world: World, services: set[ServiceName]) -> dict[ServiceName, float]:

@@ -24,7 +24,7 @@ from gtm.policy.index.visibility import (
 from gtm.xds.ir.service import Service
 from gtm.xds.resources.tls.trust_bundles import read_gateway_trust_bundles
 from gtm.xds.service_policies import translate_services
-from gtm.xds.translator.availability import clusters_without, missing_subset_or_port
+from gtm.xds.translator.availability import clusters_without, unserved_message
 
 Callers = frozenset[ClusterName]
 """The clusters whose gateways get a request first."""
@@ -34,13 +34,17 @@ _NEVER_LOCAL = frozenset({Reason.FORCED_DOWN, Reason.FORBIDDEN})
 
 
 class Reachability:
-    """The services of one state, as the gateways get them. `callers` are the clusters that have gateways."""
+    """The services of one state, as the gateways get them. `callers` are the clusters that have gateways.
 
-    def __init__(self, state: PlannedState, memo: Memo) -> None:
+    The agents count the endpoints of the stored subsets. A proposed state gets the stored one as `counted`.
+    """
+
+    def __init__(self, state: PlannedState, memo: Memo, counted: Reachability | None = None) -> None:
         world = self._world = state.world
         self._plan, self._memo = state.plan, memo
         self._documents = world.global_services()
         self.services = self._translate(world, memo)
+        self._counted_services = (counted or self).services
         self.callers = frozenset(
             name
             for name in world.clusters()
@@ -130,17 +134,37 @@ class Reachability:
             self._failures[key] = self._find_failures(*key)
         return self._failures[key]
 
+    def is_uncounted(self, destination: Destination) -> bool:
+        """Return whether a destination's subset has new labels, which may select no healthy endpoint."""
+        key, subset = destination.service, destination.subset
+        if key is None or not subset or self.services[key].is_external or self._counted_as(key, subset):
+            return False
+        labels = _subset_labels(self.services[key]).get(subset, frozenset())
+        counted = _subset_labels(self._counted_services.get(key))
+        return bool(labels) and not any(
+            each.healthy and each.subset in counted and labels <= counted[each.subset]
+            for report in self._world.services.get(key, Map()).values()
+            for each in report.localities
+        )
+
+    def _counted_as(self, key: ServiceKey, subset: str) -> str:
+        """Return the name under which the agents count a subset's labels, or '' if they do not."""
+        labels = _subset_labels(self.services[key]).get(subset)
+        counted = _subset_labels(self._counted_services.get(key))
+        return next((name for name in (subset, *counted) if name in counted and counted[name] == labels), "")
+
     def _find_failures(
         self, key: ServiceKey, subset: str, port: int, is_public: bool
     ) -> Mapping[str, Callers]:
         if self.services[key].is_external:
             return {}
         reports = self._world.services.get(key, Map())
-        if problem := missing_subset_or_port(subset, port, reports):
+        lacking = clusters_without(self._counted_as(key, subset), port, reports)
+        if problem := unserved_message(subset, port, lacking, frozenset(reports)):
             return {f"traffic would go to {key}, where {problem}": self.callers}
         plan = self._plan.services.get(str(key)) or ServicePlan(hosts=(), routes=())
         serving = {name for name, each in plan.clusters.items() if each.healthy or each.degraded}
-        serving = serving.intersection(reports) - clusters_without(subset, port, reports)
+        serving = serving.intersection(reports) - lacking
         if plan.active:
             serving &= {plan.active.cluster, *(each.cluster for each in plan.active.candidates or ())}
         peers = {name for name in serving if name in self._trusted and plan.clusters[name].ingress_gateways}
@@ -156,6 +180,13 @@ class Reachability:
         return (
             {f"no cluster in rotation would have a healthy {endpoint} of {key}": failing} if failing else {}
         )
+
+
+def _subset_labels(service: Service | None) -> dict[str, frozenset[tuple[str, str]]]:
+    ports = service.ports if service else ()
+    return {
+        each.name: frozenset(each.labels) for port in ports for each in port.backend.traffic_policy.subsets
+    }
 
 
 def _can_deliver(

@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 
 from gtm.control.preview.answers import lost_answers
 from gtm.control.preview.drains import drain_findings
-from gtm.control.preview.losses import Loss
+from gtm.control.preview.losses import Loss, describe_loss
 from gtm.control.preview.plans import PlannedChange, plan_change, plan_without
 from gtm.control.writes.active_records import plan_active_records
 from gtm.control.writes.bystanders import without_bystanders
@@ -20,7 +20,7 @@ from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.persistent_map import Map
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
-from gtm.policy.finding import Finding, Severity
+from gtm.policy.finding import Finding, Severity, finding_on
 lazy from gtm.control.diagnostics.reported_state import reported_findings
 lazy from gtm.control.preview.destinations import GatewayChange
 lazy from gtm.control.writes.route_coverage import routes_to_fewer_clusters
@@ -62,13 +62,23 @@ def preview(
     # Only a fleet with agents loads Envoy's API.
     if before.profiles and (change.replanned or not change.changes_only(_KINDS_WITHOUT_ROUTES)):
         gateways = GatewayChange(change)
-        yield PreviewStep(losses=list(gateways.losses()))
+        yield _step_with(list(gateways.losses()))
         related = gateways.related_services()
         yield PreviewStep(findings=_live_findings(change, related))
     yield PreviewStep(findings=list(drain_findings(change)))
     if keys_to_delete:  # the safety checks of a write already report these findings
         old, new = (_resource_findings(_relevant_part(state, change, related)) for state in (before, after))
         yield PreviewStep(findings=_added(old, new))
+
+
+def _step_with(losses: Sequence[Loss]) -> PreviewStep:
+    """A loss prevents an undo and counts in a verdict, so one that is not certain is only a finding."""
+    hint = "check the labels, or apply them as a new subset before the routes to it"
+    possible = (describe_loss(loss) for loss in losses if not loss.is_certain)
+    return PreviewStep(
+        losses=[loss for loss in losses if loss.is_certain],
+        findings=[finding_on(Severity.WARNING, None, "", message, hint) for message in possible],
+    )
 
 
 def _relevant_part(world: World, change: PlannedChange, related: set[ServiceKey]) -> World:

@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """The preview of changes that need a fleet which no golden case has."""
 
+import re
+
 import msgspec
 import pytest
 
@@ -13,6 +15,7 @@ from gtm.model.persistent_map import Map
 from gtm.model.report import LocalityHealth, ServiceReport
 from gtm.policy.load import load_documents
 from tests.golden.render import world_of
+from tests.support.tables import rows
 
 WEB = ServiceKey("shop", "web")
 PORTS = "ports: [{name: http, port: 80}]"
@@ -74,6 +77,61 @@ def test_a_route_to_a_subset_without_pods():
     loss, finding = warnings(world, [resource("VirtualService", route)]).splitlines()
     assert "would lose their destination: traffic would go to shop/web, where subset v2 has no" in loss
     assert finding.startswith("warning: DestinationRule/shop/web: spec.subsets[0]: ")
+
+
+def subsets(**labels):
+    entries = ", ".join(f"{{name: {name}, labels: {{{each}}}}}" for name, each in labels.items())
+    return resource("DestinationRule", f"host: web, subsets: [{entries}]")
+
+
+def route_to(subset):
+    destination = f"{{host: web, subset: {subset}}}"
+    return resource("VirtualService", f"hosts: [web], http: [{{route: [{{destination: {destination}}}]}}]")
+
+
+V1, V2, V3 = "version: v1", "version: v2, tier: web", "version: v3"
+
+
+def world_with_subsets():
+    """The route goes to v2. The agents have found endpoints for v1 and v2, and none for v3."""
+    world = with_changes_applied(world_of("base"), [subsets(v1=V1, v2=V2, v3=V3), route_to("v2")])
+    report = world.services[WEB]["eu"]
+    counts = (
+        LocalityHealth(locality=report.localities[0].locality, subset=name, total=count, healthy=count)
+        for name, count in {"v1": 1, "v2": 1, "v3": 0}.items()
+    )
+    return with_reports(world, eu=msgspec.structs.replace(report, localities=(*report.localities, *counts)))
+
+
+@rows(
+    ("written", "expected"),
+    {
+        "a label is misspelled": ([subsets(v2="version: xv2, tier: web")], ["may"]),
+        "a label is added": ([subsets(v2=f"{V2}, track: new")], ["may"]),
+        "a new subset gets the route": ([subsets(v4="version: v4"), route_to("v4")], ["may"]),
+        "an empty subset gets new labels and the route": ([subsets(v3="app: web"), route_to("v3")], ["may"]),
+        "it gets the labels of an empty subset": ([subsets(v2=V3)], ["would"]),
+        "an empty subset gets a new name and the route": ([subsets(new=V3), route_to("new")], ["would"]),
+        "it gets the labels of a healthy subset": ([subsets(v2=V1)], []),
+        "it gets a new name": ([subsets(new=V2), route_to("new")], []),
+        "a label is removed": ([subsets(v2="tier: web")], []),
+        "all labels are removed": ([subsets(v2="")], []),
+        "no route goes to the subset": ([subsets(v1="version: xv1", v2=V2)], []),
+    },
+)
+def test_a_subsets_counts_apply_only_to_the_labels_that_the_agents_counted(written, expected):
+    world = world_with_subsets()
+    pattern = r"web\.example\.com, web\.shop\.global, \S+ (may|would) lose their destination"
+    assert re.findall(pattern, warnings(world, written)) == expected
+    # A loss prevents an undo and counts in a verdict, so it must be certain.
+    assert any(step.losses for step in preview(world, written, ())) == (expected == ["would"])
+
+
+def test_new_labels_name_the_hosts_of_another_service_that_routes_to_the_subset():
+    route = "hosts: [cart], http: [{route: [{destination: {host: web, subset: v1}}]}]"
+    cart = [resource("GlobalService", PORTS, "cart"), resource("VirtualService", route, "cart")]
+    shown = warnings(with_changes_applied(world_with_subsets(), cart), [subsets(v1="version: xv1", v2=V2)])
+    assert re.findall(r"(\S+), \S+ may lose", shown) == ["cart.shop.global"]
 
 
 def test_only_a_served_service_has_something_to_lose():
