@@ -51,6 +51,8 @@ _STEADY_DISPERSION = 1 / 3
 """Callers below this keep a pace. Their counts differ between reports, but those errors do not add up."""
 _DECISIVE_LOG_ODDS = 6
 """Chance reaches these odds in one watch of 400, however often the managers look."""
+_LONG_BASELINE_S = 100.0
+"""A shorter baseline often misses failures that are usual but rare."""
 
 _CONFIGURED = frozenset(
     {Outcome.DENIED, Outcome.LIMITED, Outcome.REDIRECTED, Outcome.UNROUTED, Outcome.REJECTED}
@@ -403,14 +405,14 @@ def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, cal
     is not clearly on top of the usual successes. A redirect counts only if it replaces successes. Another
     response of the gateway counts if it begins within `ONSET_S`, or later replaces successes. A failure in
     transit must begin within `ONSET_S` and show in three reports. A backend's error never counts.
+
+    Rare failures are spread over the callers' clusters. So if a failure counts in one cluster, it also counts
+    where it is late by chance, unless a scanner can get it.
     """
     is_disturbed = _disturbance(world, plan, calls.service) is not None
     possible = _possible_outcomes(change) & (_CONFIGURED if is_disturbed else _CONFIGURED | _IN_TRANSIT)
 
     def is_blamed(each: OutcomeCount) -> bool:
-        follows_change = each.began_after == change.record or each.began_s < SETTLE_S
-        if each.outcome not in possible or not each.reports or not follows_change:
-            return False
         if each.outcome in _IN_TRANSIT:
             return each.began_s < ONSET_S and each.reports > 2
         # A redirect that clients follow, and a scanner that starts later, add calls and replace none.
@@ -418,8 +420,18 @@ def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, cal
         is_quota = each.outcome == Outcome.LIMITED and calls.are_replacing(each.new)
         return each.reports > 1 and (not may_be_added or is_quota or calls.lost_successes > 0)
 
+    new = [
+        (name, each)
+        for name, sample in calls.samples.items()
+        for each in sample.failures
+        if each.outcome in possible and each.reports
+        if each.began_after == change.record or each.began_s < SETTLE_S
+    ]
+    kinds = {(each.outcome, each.status) for _, each in new if is_blamed(each) and not _can_scanner_get(each)}
     blamed = [
-        (name, each) for name, sample in calls.samples.items() for each in sample.failures if is_blamed(each)
+        (name, each)
+        for name, each in new
+        if is_blamed(each) or ((each.outcome, each.status) in kinds and _is_late_by_chance(calls, each))
     ]
     count = sum(_new_failures(calls.samples[name], each) for name, each in blamed)
     # Calls that failed in another way before are no worse off.
@@ -451,6 +463,14 @@ def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, cal
             outcomes=frozenset(each.outcome for _, each in blamed),
             may_be_scanner=not is_proven and calls.window_s <= STALE_AFTER_S,
         )
+
+
+def _is_late_by_chance(calls: _Calls, each: OutcomeCount) -> bool:
+    """Return whether failures are new to all clusters, and so rare that few were due before the first."""
+    samples, kind = calls.samples.values(), (each.outcome, each.status)
+    usual = {(one.outcome, one.status) for sample in samples for one in sample.failures if one.usual_per_s}
+    is_new = kind not in usual and all(sample.baseline_s >= _LONG_BASELINE_S for sample in samples)
+    return is_new and each.new * each.began_s < MIN_CALLS / 2 * calls.window_s
 
 
 def _new_failures(sample: ChangeSample, each: OutcomeCount) -> float:

@@ -102,6 +102,10 @@ class Streams:
         self.feed.note_change(change)
         return change
 
+    def send(self, status, cluster):
+        """Add one call to the next report."""
+        self._pending[cluster][WEB, status] += 1
+
     def run(self, seconds, *streams):
         """Send requests. `opened` gets the time at which each critical incident first appeared."""
         for _ in range(seconds):

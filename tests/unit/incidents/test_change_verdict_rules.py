@@ -200,11 +200,11 @@ def test_harmless_changes_pass_beside_scanners_errors_slow_calls_and_an_idle_ser
     assert verdicts.count(Verdict.PASSED) >= 0.9 * seeds
 
 
-def verdicts_by_seed(before, after, seconds=120, **fields):
+def verdicts_by_seed(before, after, seconds=120, baseline_s=60, **fields):
     """Return the last verdict of each of 20 runs, or `BROKEN` if it ever had that."""
     found = []
     for seed in range(20):
-        streams = Streams(seed, has_incidents=False).run(60, *before)
+        streams = Streams(seed, has_incidents=False).run(baseline_s, *before)
         change = streams.change(**{"resources": (ROUTE,), **fields})
         seen = [streams.run(5, *after).judge(change).verdict for _ in range(seconds // 5)]
         found.append(Verdict.BROKEN if Verdict.BROKEN in seen else seen[-1])
@@ -263,6 +263,43 @@ def test_a_slow_scanner_that_starts_after_a_change_leaves_it_in_effect(rate, qui
 )
 def test_failures_that_are_no_scanners_are_undone_within_30_s(share, status, is_paced):
     assert set(steps_by_seed(mix(10, share, status), 30, is_paced=is_paced)) == {UndoState.UNDONE}
+
+
+def from_two_clusters(*streams):
+    return [calls(rate / 2, status, cluster=name) for rate, status, *_ in streams for name in ("eu", "us")]
+
+
+@pytest.mark.parametrize("status", [503, (503, Outcome.REJECTED)])
+@pytest.mark.parametrize(("baseline_s", "expected"), [(120, UndoState.UNDONE), (30, None)])
+def test_after_a_long_baseline_rare_failures_add_up_although_some_begin_late(status, baseline_s, expected):
+    early, late = calls(0.5), calls(0.5, cluster="us")
+    streams = Streams(is_paced=True).run(baseline_s, early, late)
+    change = streams.change(resources=(ROUTE,), undo_state=UndoState.WATCHING)
+    for report in range(1, 23):
+        if report in (1, 5, 9, 13, 17, 21):
+            streams.send(status, "eu")
+        if report in (10, 14, 18, 22):
+            streams.send(status, "us")
+        streams.run(5, early, late)
+    step = advance(streams.world, streams.plan, change, streams.changes)
+    assert (step and step.state, streams.sent[WEB, status]) == (expected, 10)
+
+
+def test_a_late_outage_in_one_cluster_does_not_add_to_rare_failures_in_another():
+    usual = from_two_clusters(calls(10))
+    streams = Streams().run(120, *usual)
+    change = streams.change(resources=(ROUTE,))
+    for _ in range(8):
+        streams.send(503, "eu")
+        streams.run(5, *usual)
+    for _ in range(16):
+        assert outcome(streams.run(5, calls(5), calls(5, 503, cluster="us")), change) is not Verdict.BROKEN
+
+
+@pytest.mark.parametrize("rate", [0.05, 0.1, 0.2])
+def test_rare_usual_failures_in_two_clusters_break_no_change(rate):
+    usual = from_two_clusters(calls(1), calls(rate, 503))
+    assert Verdict.BROKEN not in verdicts_by_seed(usual, usual, baseline_s=120)
 
 
 def test_a_limit_that_cuts_tcp_sessions_is_critical_and_undone_within_30_s():
