@@ -5,6 +5,7 @@
 
 Two single-active services share one server, the gateways and an injected sidecar. One is STRICT and allows
 one service account. They take turns, and a ratio is the median over the rounds. The script needs root.
+It fails unless the caller's gateway rejects plaintext for the STRICT service and accepts it for the other.
 """
 
 import asyncio

@@ -9,6 +9,8 @@ defaults. The first cluster is then lost: its agent is killed, and its load bala
 ends when the last host is answered with the second cluster. It includes the rest of the agent's lease, so it
 varies by up to one heartbeat interval (5 s). Needs root and `make kubernetes-tools`.
 Target: at most 1.5 times the time for one host.
+
+The agents start after the deployment. `--only separate` runs one row and its control.
 """
 
 import argparse

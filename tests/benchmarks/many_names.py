@@ -5,7 +5,8 @@
 
 Each name has its own check at each site, every 5 s with `fall: 3`. Both servers run at the same time and lose
 the same site, and each run starts them again. gdnsd always checks over HTTP. The sites' access logs count the
-checks. The last run times an edit and a drain on two peers. Everything runs in a new network namespace.
+checks. The last run times an edit and a drain on two peers. Everything runs in a new network namespace,
+in which nftables resets or drops the lost site's TCP packets.
 """
 
 import argparse

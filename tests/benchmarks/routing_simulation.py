@@ -4,7 +4,8 @@
     python -m tests.benchmarks.routing_simulation [--instances 20] [--clusters 10 30] [--plots FOLDER]
 
 The models are those of sim_spill, sim_dns and sim_herd, each said at its top. Prints tables and one line of
-JSON; with --plots writes the charts. Deterministic: figures change only with the product or the models.
+JSON; with --plots writes the charts, in 20 s. The results are deterministic, so they change only with the
+product or the models.
 """
 
 import argparse

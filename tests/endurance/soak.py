@@ -3,7 +3,7 @@
 
     python -m tests.endurance.soak [--days 90] [--changes 10000]
 
-A control runs the same writes without compaction and retention. tests/benchmarks/README.md has the method.
+A control runs the same writes without compaction and retention. docs/benchmarks.md has the method.
 """
 
 import argparse
