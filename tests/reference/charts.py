@@ -183,7 +183,7 @@ For installation, see [deploy](../../deploy/README.md).
 | 2379 | Service `<release>-etcd` | managers, DNS nodes and agents of all clusters (mutual TLS) |
 | 2380 | Service `<release>-etcd` | etcd members at other sites (mutual TLS) |
 | 15443 | Service `<release>-gateway` | gateways of other clusters, witnesses (mutual TLS) |
-| 443 | Service `<release>-gateway` | clients that DNS sent here |
+| 443 | Service `<release>-gateway` | clients that DNS sent here, witnesses |
 | 80 | Service `<release>-egress` | callers within the cluster |
 | 18001 | Service `<release>-agent` | the cluster's own gateways (mutual TLS) |
 | `agent.callersPort` | Service `<release>-agent` | gRPC clients within the cluster, if it is set |
