@@ -27,7 +27,7 @@ def _check(stored: dict[str, bytes]) -> list[str]:
     return check_chain(sorted(stored.items()))
 
 
-def test_a_whole_chain_holds() -> None:
+def test_an_intact_chain_passes_the_check() -> None:
     assert _check({}) == []
     assert _check(_log(1)) == []
     stored = _log(5)
@@ -35,7 +35,7 @@ def test_a_whole_chain_holds() -> None:
     assert _check(stored) == []
 
 
-def test_records_removed_by_age_leave_a_whole_rest() -> None:
+def test_the_chain_stays_valid_after_its_oldest_records_are_pruned() -> None:
     stored = _log(5)
     del stored["audit/000000000001"], stored["audit/000000000002"]
     assert _check(stored) == []
@@ -49,7 +49,7 @@ def test_an_altered_record_is_detected(number: int) -> None:
     assert len(_check(stored)) == 1
 
 
-def test_a_missing_record_shows() -> None:
+def test_a_missing_record_is_detected() -> None:
     stored = _log(5)
     del stored["audit/000000000003"]
     assert _check(stored) == ["between audit/000000000002 and audit/000000000004: records are missing"]
@@ -64,17 +64,17 @@ def test_a_missing_head_record_is_detected() -> None:
     assert _check(stored) == [f"{HEAD}: is missing, so the end of the log can't be checked"]
 
 
-def test_a_record_beyond_the_end_shows() -> None:
+def test_a_record_newer_than_the_head_is_detected() -> None:
     stored = _log(3)
     stored["audit/000000000009"] = b"{}"
     assert _check(stored) == ["audit/000000000009: is beyond the end of the log"]
 
 
-def test_what_is_no_record_shows() -> None:
+def test_a_key_that_is_not_an_audit_record_is_detected() -> None:
     assert _check(_log(2) | {"audit/note": b"{}"}) == ["audit/note: is not an audit record"]
 
 
-def test_a_log_that_goes_on_after_a_break_shows_it() -> None:
+def test_a_record_written_after_an_unreadable_head_is_reported_as_a_break() -> None:
     stored = _log(2)
     stored |= {
         put.key: put.value for put in next_records(head_after_break("audit/000000000002", 1), {"who": "ann"})
@@ -86,11 +86,11 @@ def test_a_log_that_goes_on_after_a_break_shows_it() -> None:
 
 
 @pytest.mark.parametrize("value", [b"", b"{", b"[1]", b'["x", "y"]'])
-def test_an_unreadable_end_shows(value: bytes) -> None:
+def test_an_unreadable_head_is_detected(value: bytes) -> None:
     assert len(_check(_log(2) | {HEAD: value})) == 1
 
 
-def test_an_end_that_was_put_back_is_seen() -> None:
+def test_a_head_older_than_the_last_record_is_detected() -> None:
     assert is_behind(AuditLogHead(last_sequence=7), "audit/000000000009")
     assert not is_behind(AuditLogHead(last_sequence=9), "audit/000000000009")
     assert not is_behind(AuditLogHead(), "")
