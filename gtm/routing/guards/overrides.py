@@ -6,8 +6,6 @@ Each rejection includes a forecast. A caller that forces an override must record
 
 from collections.abc import Mapping, Sequence
 
-from msgspec.structs import replace
-
 from gtm.health.link_checks import failed_links
 from gtm.model.document import GlobalService
 from gtm.model.geography.areas import abbreviate_areas
@@ -23,7 +21,7 @@ from gtm.routing.compute import PlanCache, replan
 from gtm.routing.guards.wait_period import check_wait
 from gtm.routing.inputs.service import involved_clusters, reported_hosts
 from gtm.routing.simulation.failed_links import describe_failed_targets, is_cut_off
-from gtm.routing.simulation.scenarios import settle_ledgers, with_override_changes
+from gtm.routing.simulation.scenarios import settle_ledgers, with_drains_complete, with_override_changes
 from gtm.routing.single_active.commands import move_command
 
 MIN_HEALTHY_PERCENT = 50
@@ -58,7 +56,7 @@ def check_override(world: World, override: Override, plan_cache: PlanCache | Non
     errors = errors or _check_multivalue(world, override)
     if errors or override.action is Action.FORCE_UP:
         return errors
-    world = _with_drains_complete(world)
+    world = with_drains_complete(world)
     cache = replan(plan_cache, world).plan_cache
     before = replan(cache, settle_ledgers(world, cache)).plan
     after = replan(cache, with_override_changes(world, (), [override], cache)).plan
@@ -85,16 +83,6 @@ def _has_lost_all_hosts(world: World, service: str, plan: ServicePlan) -> bool:
         return False
     key = ServiceKey.parse(service)
     return bool(world.global_services()[key].spec.hosts or reported_hosts(world.services.get(key, Map())))
-
-
-def _with_drains_complete(world: World) -> World:
-    """Treat drains in progress as complete, because their remaining capacity is about to go."""
-    complete = {
-        override_id: replace(override, created_at=world.clock, step=1.0)
-        for override_id, override in world.overrides.items()
-        if override.action is Action.DRAIN
-    }
-    return world.evolve(overrides=world.overrides.update(complete))
 
 
 def _validation_errors(world: World, override: Override) -> list[str]:

@@ -13,7 +13,7 @@ from gtm.model.syntax.humanize import humanize_duration
 from gtm.model.syntax.quantity import render_duration
 from gtm.model.world import World
 from gtm.routing.simulation.plan_diff import ShareChange, compare_worlds
-from gtm.routing.simulation.scenarios import settle_ledgers, with_override_changes
+from gtm.routing.simulation.scenarios import settle_ledgers, with_only_override_changes
 
 OverrideWaitByService = dict[str, tuple[float, str]]
 """The remaining wait in seconds and a description of the last override, by service."""
@@ -41,7 +41,7 @@ def check_wait(
         return []
     changes_by_service: dict[str, list[ShareChange]] = {}
     for share in compare_worlds(
-        settle_ledgers(world), with_override_changes(world, ended_override_ids, added_overrides)
+        settle_ledgers(world), with_only_override_changes(world, ended_override_ids, added_overrides)
     ).shares:
         if share.service in waits:
             changes_by_service.setdefault(share.service, []).append(share)

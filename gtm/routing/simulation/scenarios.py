@@ -110,24 +110,49 @@ def with_drain(world: World, cluster: str) -> World:
     return with_override_changes(world, (), [full_drain(world, cluster)])
 
 
+def with_drains_complete(world: World) -> World:
+    """Treat drains in progress as complete, because their remaining capacity is about to go."""
+    complete = {
+        override_id: replace(override, created_at=world.clock, step=1.0)
+        for override_id, override in world.overrides.items()
+        if override.action is Action.DRAIN
+    }
+    return world.evolve(overrides=world.overrides.update(complete))
+
+
 def with_override_changes(
     world: World,
     ended_override_ids: Iterable[str],
     added_overrides: Iterable[Override],
     plan_cache: PlanCache | None = None,
 ) -> World:
-    """Return the settled state after ending these override ids and adding others, with all ramps complete."""
+    """Return the settled state after ending these override ids and adding others, with drains complete."""
+    return with_only_override_changes(
+        with_drains_complete(world), ended_override_ids, added_overrides, plan_cache
+    )
+
+
+def with_only_override_changes(
+    world: World,
+    ended_override_ids: Iterable[str],
+    added_overrides: Iterable[Override],
+    plan_cache: PlanCache | None = None,
+) -> World:
+    """Do the same as `with_override_changes`, but leave the other drains at their current step."""
     overrides = world.overrides
-    returning = set()
+    ended = []
     for name in ended_override_ids:
         if name in overrides:
-            returning.add(overrides[name].cluster)
+            ended.append(overrides[name])
             overrides = overrides.delete(name)
     for number, override in enumerate(added_overrides):
         complete = replace(override, created_at=world.clock, expires_at=None, step=1.0)
         overrides = overrides.set(f"whatif-{override.cluster}-{number}", complete)
-    if returning:
-        ledgers = {key: _without_history(ledger, returning) for key, ledger in world.service_ledgers.items()}
+    if ended:
+        ledgers = {
+            key: _without_history(ledger, {each.cluster for each in ended if each.service in ("", str(key))})
+            for key, ledger in world.service_ledgers.items()
+        }
         world = world.evolve(service_ledgers=Map(ledgers))
     return settle_ledgers(world.evolve(overrides=overrides), plan_cache)
 

@@ -128,6 +128,22 @@ async def test_a_cluster_that_still_has_traffic_is_draining(steady):
     await steady.browser.until("document.querySelector('main .head .tag')?.innerText.includes('draining')")
 
 
+async def test_the_drain_view_lists_the_drain_of_one_service(steady):
+    drain = Override(
+        cluster="ap",
+        service="shop/web",
+        action=Action.DRAIN,
+        owner="ann",
+        reason="bad release",
+        created_at=time.time(),
+    )
+    await steady.store.commit([], [Put(keys.override("slow"), codec.encode(drain))])
+    await steady.show("drain/ap", steady.operator)
+    for text in ("Drain of shop/web set by ann", "gtm undrain ap --service shop/web", "if ap is drained"):
+        await steady.browser.until_text(text)
+    assert "1 service" in await steady.browser.run("document.querySelector('option[value=ap]').text")
+
+
 async def test_without_etcd_the_verdict_is_unknown_and_nothing_is_submitted(screen):
     browser = screen.browser
     await screen.show("whatif", screen.operator)

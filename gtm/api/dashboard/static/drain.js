@@ -7,7 +7,19 @@ import { duration, few, standing, tag } from "/dashboard/words.js";
 
 const EXPIRIES = { 900: "15 minutes", 3600: "1 hour", 14400: "4 hours", 86400: "24 hours", "": "Never" };
 const expiryOf = (choice) => choice.expiry ?? "3600";
-const drainsOf = (overrides, cluster) => overrides.filter((override) => override.cluster === cluster && override.action === "drain" && !override.service && override.remaining_s !== 0);
+const drainsOf = (overrides, cluster) => overrides.filter((override) => override.cluster === cluster && override.action === "drain" && override.remaining_s !== 0);
+const isClusterWide = (drain) => !drain.service;
+
+function drainNote(cluster, overrides) {
+  const drains = drainsOf(overrides, cluster.name);
+  if (drains.some(isClusterWide)) return ` (${standing(cluster).word})`;
+  const count = new Set(drains.map((drain) => drain.service)).size;
+  return count ? ` (drain of ${count} ${count === 1 ? "service" : "services"})` : "";
+}
+
+const drainText = ({ cluster, service, owner, reason, remaining_s: left }) =>
+  h("p", { class: "alarm idle" }, `Drain ${service ? `of ${service} ` : ""}set by ${owner}, “${reason}”, ${left === null ? "until removed" : `${duration(left)} left`}`,
+    service ? [". This page does not end it. To do that, run ", h("code", {}, `gtm undrain ${cluster} --service ${service}`)] : "");
 
 // The demand forecast is only advice and can take seconds, so the form does not wait for it.
 function askAdvice(api, cluster, expiry, draw) {
@@ -30,12 +42,13 @@ function adviceText({ forecast } = {}) {
 // A peer may have other ids, so it goes by the cluster.
 export async function load(api, [cluster], choice, draw) {
   if (!cluster) return null;
-  const drains = drainsOf(await api.get("overrides"), cluster);
+  const existing = drainsOf(await api.get("overrides"), cluster);
+  const drains = existing.filter(isClusterWide);
   const request = drains.length ? { ids: drains.map((drain) => drain.id), cluster, action: "drain" } : { cluster, action: "drain", for_s: Number(expiryOf(choice)) || null };
   if (!drains.length) askAdvice(api, cluster, expiryOf(choice), draw);
   const send = drains.length ? "remove" : "post";
   try {
-    return { drains, request, send, expiry: expiryOf(choice), preview: await api.seldom("overrides", { ...request, dry_run: true }, send) };
+    return { existing, drains, request, send, expiry: expiryOf(choice), preview: await api.seldom("overrides", { ...request, dry_run: true }, send) };
   } catch (error) {
     if (error.status !== 503) throw error;
     return { unavailable: error.message };
@@ -52,14 +65,14 @@ export function view(page) {
   const state = cluster && standing(cluster);
   return [head, h("section", { class: "card", "aria-label": "Drain" },
     h("div", { class: "head" }, h("label", {}, "Cluster", h("select", { name: "cluster", onchange: select }, h("option", { value: "" }, "Choose…"),
-      status.clusters.map((option) => h("option", { value: option.name, selected: option === cluster }, option.name, drainsOf(status.overrides, option.name).length ? ` (${standing(option).word})` : "")))),
+      status.clusters.map((option) => h("option", { value: option.name, selected: option === cluster }, option.name, drainNote(option, status.overrides))))),
     cluster && tag(state.tone, state.word)),
     cluster && (data?.unavailable ? h("p", { class: "alarm", role: "alert" }, prose(data.unavailable)) : data ? change(name, page) : h("p", { class: "quiet" }, "Computing…")),
     choice.refused && h("p", { class: "alarm", role: "alert" }, prose(choice.refused)))];
 }
 
 function change(name, page) {
-  const { data: { drains, request, send, expiry, preview }, choice, choose, act, kept } = page;
+  const { data: { existing, drains, request, send, expiry, preview }, choice, choose, act, kept } = page;
   const verb = drains.length ? "Undrain" : "Drain";
   // The form stays disabled from its submission until the page shows the opposite action.
   const key = JSON.stringify([name, drains.map((drain) => drain.id)]);
@@ -74,7 +87,7 @@ function change(name, page) {
   };
   return [
     h("div", { class: "rows" },
-      drains.map((drain) => h("p", { class: "alarm idle" }, `Drain set by ${drain.owner}, “${drain.reason}”, ${drain.remaining_s === null ? "until removed" : `${duration(drain.remaining_s)} left`}`)),
+      existing.length > 0 && few([...drains, ...existing.filter((drain) => !isClusterWide(drain))].map(drainText), "drains"),
       h("h2", {}, `Forecast: if ${name} is ${verb.toLowerCase()}ed`), verdict(preview.forecast.verdict, page),
       impact(preview.forecast.impact), outcome(preview.forecast, preview.forecast.verdict),
       !drains.length && adviceText(kept.advice)),
