@@ -52,22 +52,15 @@ from gtm.model.plan import RoutingPlan, ServicePlan, Source, SourceKind
 from gtm.model.world import World
 from gtm.recovery.plans.readiness.evaluate import fleet_readiness
 from gtm.recovery.plans.readiness.evidence import Observer
-from gtm.recovery.plans.readiness.sites import with_bound_services, with_recoveries
+from gtm.recovery.plans.readiness.sites import forecast_loss
 from gtm.routing import explain
 from gtm.routing.compute import PlanCache, replan
 from gtm.routing.explanation.distances import Distances, explained_plan
 from gtm.routing.guards.overrides import check_switch
 from gtm.routing.simulation import scenarios
 from gtm.routing.simulation.etcd_members import EtcdMembers
-from gtm.routing.simulation.impact import (
-    Loss,
-    Outlook,
-    forecast_baseline,
-    forecast_from_baseline,
-    load_by_cluster,
-)
+from gtm.routing.simulation.impact import Loss, forecast_baseline, load_by_cluster
 from gtm.routing.simulation.losses import AfterLoss, after_loss
-from gtm.routing.simulation.verdict import forecast_verdict
 from gtm.store.etcd.space import Database
 lazy from gtm.store.etcd.compaction import EtcdMaintenance
 lazy from gtm.store.etcd.store import EtcdStore
@@ -425,31 +418,18 @@ def _forecast(
     if drains := [scenarios.full_drain(after, name) for name in dict.fromkeys(body.drain)]:
         rejections += check_switch(lose_clusters(after).world if body.without else after, (), drains, cache)
         after = scenarios.with_override_changes(after, (), drains, cache)
-    loss = lose_clusters(after)
-    outlook = forecast_from_baseline(forecast_baseline(world, planned.plan), loss.world, loss.plan)
-    outlook = with_recoveries(outlook, fleet_readiness(after, observer).values(), body.without)
-    outlook = _with_detection(with_bound_services(outlook, planned.plan, body.without, body.drain), loss)
-    verdict = forecast_verdict(
-        outlook,
+    outlook, _ = forecast_loss(
+        forecast_baseline(world, planned.plan),
         after,
-        planned.plan,
+        lose_clusters(after),
+        fleet_readiness(after, observer).values(),
+        body.without,
         is_current=observer.is_current,
-        lost=body.without,
+        drained=body.drain,
         rejections=rejections,
-        action="drain",
     )
-    result: fleet.ApiJsonObject = fleet.to_json_value(replace(outlook, verdict=verdict))
+    result: fleet.ApiJsonObject = fleet.to_json_value(outlook)
     return result
-
-
-def _with_detection(outlook: Outlook, loss: AfterLoss) -> Outlook:
-    undetected = loss.undetected_loss_warnings or msgspec.UNSET
-    return msgspec.structs.replace(
-        outlook,
-        undetected=undetected,
-        assumption=loss.assumption or msgspec.UNSET,
-        unchecked_hosts=loss.unchecked_hosts or msgspec.UNSET,
-    )
 
 
 async def _stream_loss_forecasts(
@@ -480,14 +460,9 @@ async def _stream_loss_forecasts(
 
     def loss_of(lost_clusters: Sequence[str]) -> bytes:
         after = after_loss(world, planned, lost_clusters, is_store_reachable=observer.is_current, etcd=etcd)
-        outlook = forecast_from_baseline(baseline, after.world, after.plan)
-        outlook = with_recoveries(outlook, readiness.values(), lost_clusters)
-        outlook = with_bound_services(outlook, planned.plan, lost_clusters)
-        outlook = _with_detection(outlook, after)
-        verdict = forecast_verdict(
-            outlook, world, planned.plan, is_current=observer.is_current, lost=lost_clusters
+        outlook, _ = forecast_loss(
+            baseline, world, after, readiness.values(), lost_clusters, is_current=observer.is_current
         )
-        outlook = replace(outlook, verdict=verdict)
         loss = Loss(**{name: getattr(outlook, name) for name in Loss.__struct_fields__})
         return msgspec.json.encode("+".join(lost_clusters)) + b":" + msgspec.json.encode(loss)
 

@@ -13,7 +13,7 @@ from gtm.api.handlers.changes import actor_of, service_in_path
 from gtm.api.http.responses import json_response
 from gtm.api.roles import Caller, Role, namespace_error
 from gtm.control.hook_orders import HookOrders
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager_protocol import Manager, plan_cache_of
 from gtm.control.views.outage import etcd_members_of, outage_checks_of
 from gtm.control.views.readiness import observer_of
 from gtm.control.writes.readiness import refresh_checks
@@ -42,7 +42,9 @@ class RecoveryReads:
         failing = [name for name, result in checks.clusters.items() if not result.passed] if checks else []
         observer = replace(observer_of(manager), failing_clusters=frozenset(failing))
         world = manager.world
-        report = await asyncio.to_thread(recovery_status, world, manager.plan, observer, etcd)
+        report = await asyncio.to_thread(
+            recovery_status, world, manager.plan, observer, etcd, plan_cache_of(manager)
+        )
         plans = await asyncio.gather(
             *(self._detailed(world, plan, caller_of(_request)) for plan in report.plans)
         )

@@ -20,20 +20,22 @@ from gtm.routing.compute import ReplanResult
 from gtm.routing.inputs.fleet import FleetInputs
 from gtm.routing.simulation._dead_ingress import LOST
 from gtm.routing.simulation.etcd_members import EtcdMembers
-from gtm.routing.simulation.loss_verdict import describe_gaps
+from gtm.routing.simulation.loss_verdict import LossVerdict, describe_gaps
 from gtm.routing.simulation.scenarios import mark_cluster_lost, settle_and_plan
 from gtm.routing.simulation.site_loss import assess_loss
 
 
 @dataclasses.dataclass(frozen=True, slots=True)
 class AfterLoss:
-    """The settled state and plan after a loss, and a sentence for each service that would not notice it."""
+    """The settled state and plan after a loss, and what would not fail over."""
 
     world: World
     plan: RoutingPlan
-    undetected_loss_warnings: tuple[str, ...]
-    assumption: str
-    unchecked_hosts: tuple[str, ...]
+    verdict: LossVerdict
+
+    @property
+    def undetected_loss_warnings(self) -> tuple[str, ...]:
+        return tuple(describe_gaps(self.verdict.undetected))
 
 
 def after_loss(
@@ -52,6 +54,14 @@ def after_loss(
     verdict = assess_loss(
         fleet, current_plan.plan, lost_clusters, etcd, is_store_reachable=is_store_reachable, traits=traits
     )
+    return apply_loss(world, current_plan, lost_clusters, verdict)
+
+
+def apply_loss(
+    world: World, current_plan: ReplanResult, lost_clusters: Collection[str], verdict: LossVerdict
+) -> AfterLoss:
+    """Do the same as `after_loss`, for a caller that has already assessed the loss."""
+    fleet = current_plan.plan_cache.fleet
     undetected = {(gap.service, gap.cluster) for gap in verdict.undetected}
     after = world
     for name in lost_clusters:
@@ -71,13 +81,7 @@ def after_loss(
         name: replace(cluster, liveness=Liveness.LOST) if name in lost_clusters else cluster
         for name, cluster in replanned.plan.clusters.items()
     }
-    return AfterLoss(
-        after,
-        replace(replanned.plan, services=services, clusters=clusters),
-        tuple(describe_gaps(verdict.undetected)),
-        verdict.assumption,
-        verdict.unchecked_hosts,
-    )
+    return AfterLoss(after, replace(replanned.plan, services=services, clusters=clusters), verdict)
 
 
 def _dependent_targets(spec: GlobalServiceSpec, lost_clusters: Collection[str]) -> set[str]:

@@ -1,12 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Answers for each site whether every service could be restored after its loss."""
+"""Answers for each site whether every service could be restored after its loss.
+
+Invariant: a site is ready only if the verdict of `gtm whatif` on its loss is neither failing nor unknown.
+"""
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from functools import cache, partial
 from math import ceil
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from gtm.health.link_checks import failed_links
+from gtm.model.forecast_verdict import ForecastResult, ForecastVerdict
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.readiness import (
@@ -30,19 +36,27 @@ from gtm.recovery.plans.readiness.evaluate import (
 )
 from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER, Observer
 from gtm.recovery.plans.readiness.standbys import unfinished_run
+from gtm.routing.compute import PlanCache, replan
 from gtm.routing.impairments import clusters_of
 from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.routing.simulation.failed_links import FailedLinks, describe_link, failed_peers
-from gtm.routing.simulation.impact import Outlook
-from gtm.routing.simulation.loss_verdict import Cause
+from gtm.routing.simulation.impact import ForecastBaseline, Outlook, forecast_baseline, forecast_from_baseline
+from gtm.routing.simulation.loss_verdict import Cause, describe_gaps
+from gtm.routing.simulation.losses import AfterLoss, apply_loss
 from gtm.routing.simulation.plan_diff import Comparison
+from gtm.routing.simulation.verdict import forecast_verdict
 from gtm.routing.single_active.following import single_active_groups
 
 _MAX_REASONS = 20
+_STATE_OF_RESULT = {ForecastResult.FAILING: Readiness.NOT_READY, ForecastResult.UNKNOWN: Readiness.UNKNOWN}
 
 
 def recovery_status(
-    world: World, routing: RoutingPlan, observer: Observer = ANY_OBSERVER, etcd: EtcdMembers | None = None
+    world: World,
+    routing: RoutingPlan,
+    observer: Observer = ANY_OBSERVER,
+    etcd: EtcdMembers | None = None,
+    plan_cache: PlanCache | None = None,
 ) -> RecoveryStatus:
     """`etcd` is None for `gtm up`, which has none."""
     plans, unplanned = tuple(fleet_readiness(world, observer).values()), unplanned_services(world)
@@ -52,6 +66,8 @@ def recovery_status(
     down = (site_of.keys() - reporting) | observer.failing_clusters
     stranded = _stranded_services(world, routing, site_of, reporting)
     detection = LossDetection(world, routing, {name for plan in plans for name in plan.services}, down)
+    planned = replan(plan_cache, world)
+    baseline = cache(partial(forecast_baseline, world, planned.plan))
     sites = []
     for site in sorted(set(site_of.values())):
         lost = {name for name in site_of if site_of[name] == site}
@@ -80,14 +96,15 @@ def recovery_status(
             findings = [(Readiness.UNKNOWN, NOT_CURRENT)]
         elif store.problem and store.problem[0] is Readiness.NOT_READY:
             commands = []  # Each of them writes to etcd.
-        reasons = [reason for _, reason in findings]
-        if len(reasons) > _MAX_REASONS:
-            reasons[_MAX_REASONS:] = [f"and {len(reasons) - _MAX_REASONS} more"]
+        if worst_state(findings) is Readiness.READY:
+            loss = apply_loss(world, planned, lost, verdict)
+            _, forecast = forecast_loss(baseline(), world, loss, plans, lost, is_current=True)
+            findings = [*_forecast_findings(forecast, lost), *findings]
         sites.append(
             SiteReadiness(
                 site=site,
                 state=worst_state(findings),
-                reasons=tuple(reasons),
+                reasons=_first_reasons(findings),
                 commands=tuple(commands),
                 assumption=verdict.assumption,
             )
@@ -95,6 +112,19 @@ def recovery_status(
     return RecoveryStatus(
         sites=tuple(sites), plans=plans, without_plan=unplanned, bound_services=bound_services(world, routing)
     )
+
+
+def _forecast_findings(forecast: ForecastVerdict, lost: set[str]) -> Iterator[Finding]:
+    if state := _STATE_OF_RESULT.get(forecast.result):
+        options = " ".join(f"--without {name}" for name in sorted(lost))
+        yield state, f"{forecast.summary.removeprefix('unknown: ')}; see `gtm whatif {options}`"
+
+
+def _first_reasons(findings: list[Finding]) -> tuple[str, ...]:
+    reasons = [reason for _, reason in findings]
+    if len(reasons) > _MAX_REASONS:
+        reasons[_MAX_REASONS:] = [f"and {len(reasons) - _MAX_REASONS} more"]
+    return tuple(reasons)
 
 
 def bound_services(world: World, routing: RoutingPlan) -> tuple[BoundService, ...]:
@@ -149,11 +179,36 @@ def unplanned_services(world: World) -> tuple[UnplannedService, ...]:
     )
 
 
-def with_recoveries(forecast: Outlook, plans: Iterable[PlanReadiness], lost: Collection[str]) -> Outlook:
-    """Add the plans to run to the forecast of a loss, in place of the outages that they would end."""
-    needed = _needed_recoveries(plans, lost)
+def forecast_loss(
+    baseline: ForecastBaseline,
+    world: World,
+    loss: AfterLoss,
+    plans: Iterable[PlanReadiness],
+    lost: Collection[str],
+    *,
+    is_current: bool,
+    drained: Collection[str] = (),
+    rejections: Sequence[str] = (),
+) -> tuple[Outlook, ForecastVerdict]:
+    """Return the forecast of a loss and its verdict, for `gtm whatif` and `gtm recovery status`.
+
+    `world` has the demand that the forecast assumes. Ready plans replace the outages that they would end.
+    """
+    routing, needed = baseline.comparison.current.plan, _needed_recoveries(plans, lost)
     restored = {name for plan in needed if plan.state is Readiness.READY for name in plan.services}
-    return replace(without_outages_of(forecast, restored), recoveries=needed) if needed else forecast
+    undetected = describe_gaps(gap for gap in loss.verdict.undetected if gap.service not in restored)
+    outlook = replace(
+        without_outages_of(forecast_from_baseline(baseline, loss.world, loss.plan), restored),
+        recoveries=needed or UNSET,
+        undetected=tuple(undetected) or UNSET,
+        assumption=loss.verdict.assumption or UNSET,
+        unchecked_hosts=loss.verdict.unchecked_hosts or UNSET,
+    )
+    outlook = with_bound_services(outlook, routing, lost, drained)
+    verdict = forecast_verdict(
+        outlook, world, routing, is_current=is_current, lost=lost, rejections=rejections, action="drain"
+    )
+    return replace(outlook, verdict=verdict), verdict
 
 
 def _needed_recoveries(plans: Iterable[PlanReadiness], lost: Collection[str]) -> tuple[NeededRecovery, ...]:

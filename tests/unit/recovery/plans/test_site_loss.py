@@ -4,13 +4,16 @@
 import pytest
 
 from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.model.document import GlobalService, Routing
 from gtm.model.outage import MemberHealth
 from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER, Observer
 from gtm.recovery.plans.readiness.sites import recovery_status
 from gtm.routing.simulation.etcd_members import EtcdMembers
-from gtm.routing.simulation.scenarios import settle_and_plan, settle_ledgers
+from gtm.routing.simulation.scenarios import settle_and_plan, settle_ledgers, with_demand
+from gtm.store.fold import restore_world
 from tests.support import standby_fleet, targets
 from tests.support.single_active_fleet import silent
+from tests.unit.routing import worlds
 
 TARGETS = [{"cluster": "eu", "address": "192.0.2.1"}, {"cluster": "us", "address": "198.51.100.1"}]
 FORCE_DOWN = "gtm override set eu force-down --force --reason 'eu is lost'"
@@ -82,8 +85,8 @@ def test_a_tie_breaker_makes_a_takeover_unnecessary(name):
 def test_a_service_that_holds_its_answers_needs_a_takeover():
     world = web_fleet({"withoutQuorum": "hold"})
     eu = answer(world, "eu", etcd("eu", "us"))
-    assert (eu.state, eu.commands) == ("ready", ("gtm takeover us",))
-    assert "shop/web" in eu.reasons[0]
+    assert (eu.state, eu.commands) == ("not-ready", ("gtm takeover us",))
+    assert "shop/web" in eu.reasons[-1]
     assert answer(world, "us", etcd("eu", "us")).commands == ()
     assert answer(web_fleet(), "eu", etcd("eu", "us")).commands == ()
 
@@ -92,7 +95,7 @@ def test_a_loss_that_nothing_detects_is_named_as_whatif_names_it():
     world = web_fleet(healthCheck=None)
     (sentence,) = _forecast(settle_ledgers(world), WhatIf(without=["eu"]), {}, ANY_OBSERVER)["undetected"]
     eu = answer(world, "eu")
-    assert (eu.reasons, eu.commands) == ((sentence,), (FORCE_DOWN,))
+    assert (eu.reasons[1:], eu.commands) == ((sentence,), (FORCE_DOWN,))
 
 
 def test_a_service_without_a_plan_gets_its_switchover():
@@ -108,3 +111,46 @@ def test_no_command_recovers_to_a_site_that_is_down():
     assert answer(ready_fleet(), "eu", etcd(), without_etcd).commands == ()
     without_etcd = Observer(is_current=False, failing_clusters=frozenset({"eu"}))
     assert answer(ready_fleet(), "eu", etcd(), without_etcd).commands
+
+
+def warm_standby():
+    """Without etcd's quorum, only the plan's run moves shop/web."""
+    return restore_world(ready_fleet(), standby_fleet.web("us", 10, 10))
+
+
+def with_load(world, rps):
+    """Give shop/web a capacity of 10 requests/s per endpoint, and this demand."""
+    web = world.global_services()[targets.WEB].model_dump(mode="json", by_alias=True)
+    web["spec"]["capacity"] = {"requestsPerSecondPerEndpoint": 10}
+    web = GlobalService.model_validate(web)
+    world = world.evolve(documents=world.documents.set(web.key, web))
+    return with_demand(world, {"shop/web": {"clients:default": rps}})
+
+
+def loaded_fleet(rps):
+    world = worlds.world(Routing(), healthy={"eu": 10, "us": 10})
+    web = world.global_services()[targets.WEB]
+    web = web.model_copy(update={"spec": web.spec.model_copy(update={"hosts": ()})})
+    world = with_load(world.evolve(documents=world.documents.set(web.key, web)), 0)
+    return with_demand(world, {"shop/web": {"cluster:us": rps}})
+
+
+@pytest.mark.parametrize(
+    ("state", "members", "result", "readiness"),
+    [
+        (web_fleet, None, "capacity-unknown", "ready"),
+        (lambda: web_fleet(healthCheck=None), None, "failing", "not-ready"),
+        (lambda: web_fleet({"withoutQuorum": "hold"}), etcd("eu", "us"), "failing", "not-ready"),
+        (lambda: loaded_fleet(40), None, "ok", "ready"),
+        (lambda: loaded_fleet(95), None, "failing", "not-ready"),
+        (ready_fleet, etcd("eu", "us"), "caveat", "ready"),
+        (warm_standby, etcd("eu", "us"), "caveat", "ready"),
+        (lambda: with_load(ready_fleet(), 20), etcd("eu", "us"), "caveat", "ready"),
+    ],
+)
+def test_the_answer_is_yes_only_if_whatif_agrees(state, members, result, readiness):
+    world = settle_ledgers(state())
+    verdict = _forecast(world, WhatIf(without=["eu"]), {}, ANY_OBSERVER, members)["verdict"]
+    eu = answer(world, "eu", members)
+    assert (verdict["result"], eu.state) == (result, readiness), verdict
+    assert readiness == "ready" or eu.reasons[0].startswith(verdict["summary"])
