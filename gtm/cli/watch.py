@@ -201,7 +201,7 @@ def describe_endpoints(cluster: Row, *, with_age: bool = True) -> str:
     """Count the healthy endpoints. Old numbers are in the past tense."""
     count = f"{cluster['healthy']}/{cluster['endpoints']}"
     if not is_cluster_report_stale(cluster):
-        return f"{count} healthy"
+        return f"{count} healthy" + (f", {cluster['unknown']} unknown" if cluster.get("unknown") else "")
     age_s = cluster.get("data_age_s") if with_age else None
     return f"was {count}, " + (f"{humanize_duration(age_s)} ago" if age_s else "now unknown")
 

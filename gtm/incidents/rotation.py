@@ -338,14 +338,15 @@ def _ramp_up_state(
     now: float, spec: GlobalServiceSpec, ledger: ServiceLedger, ledger_entry_keys: Sequence[str]
 ) -> _OutOfRotationState | None:
     ramp = spec.routing.ramp
-    starts = [ledger.returned[path] for path in ledger_entry_keys if path in ledger.returned]
-    levels = [StepRamp(start, ramp.step, ramp.every).percent(now) for start in starts]
+    paths = [path for path in ledger_entry_keys if path in ledger.returned]
+    levels = [StepRamp(ledger.returned[path], ramp.step, ramp.every).percent(now) for path in paths]
     level = min(
         [*levels, *(ledger.held[path] for path in ledger_entry_keys if path in ledger.held)], default=100
     )
     if level >= 100:
         return None
-    return _OutOfRotationState("recovering", min(starts, default=None), f"ramping up, now at {level} %")
+    started_at = min(map(ledger.return_time, paths), default=None)
+    return _OutOfRotationState("recovering", started_at, f"ramping up, now at {level} %")
 
 
 def _partial_rotation_state(

@@ -100,6 +100,7 @@ class ServiceLedger(msgspec.Struct, frozen=True, kw_only=True):
 
     - `out`: when the cluster left rotation.
     - `returned`: when it recovered, which starts the ramp. If `out` is also set, it is waiting for failback.
+    - `backdated_s`: by how much `returned` was moved into the past, to start a ramp above its first step.
     - `penalty`: (plan time, penalty at that time), for flap damping.
     - `held`: the percentage at which a ramp is paused while the cluster has no heartbeat.
     - `declined`: by cluster, when fewer than half of its endpoints were reported healthy.
@@ -122,6 +123,11 @@ class ServiceLedger(msgspec.Struct, frozen=True, kw_only=True):
     impaired: ImpairmentByCluster | msgspec.UnsetType = msgspec.UNSET
     failing_requests: tuple[ClusterName, ...] | msgspec.UnsetType = msgspec.UNSET
     is_overloaded: bool | msgspec.UnsetType = msgspec.UNSET
+    backdated_s: dict[ClusterAndSideText, float] | msgspec.UnsetType = msgspec.UNSET
+
+    def return_time(self, path: ClusterAndSideText) -> PlanTime:
+        """Return when an entry of `returned` really began or resumed. Every view shows this time."""
+        return self.returned[path] + (self.backdated_s or {}).get(path, 0.0)
 
 
 class HostOwner(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):

@@ -119,7 +119,9 @@ def service_write(
                 ledger_builder, [candidate for candidate in candidates.values() if candidate.access is access]
             )
     _record_declines(ledger_builder, candidates)
-    record, early_returns = relieve_overload(world, service.key, service.spec, _ledger(ledger_builder))
+    planned = _ledger(ledger_builder)
+    record, early_returns = relieve_overload(world, service.key, service.spec, planned)
+    record = replace(record, backdated_s=_backdating(service, planned, record) or msgspec.UNSET)
     ledger_builder.change_reasons += early_returns
     if impairment_by_cluster is not None:
         record = replace(record, impaired=dict(impairment_by_cluster) or msgspec.UNSET)
@@ -139,6 +141,16 @@ def service_write(
         compares=_expected_revisions(world, service.key, ledger_builder.changed_clusters),
         reason="; ".join(ledger_builder.change_reasons),
     )
+
+
+def _backdating(service: ServiceInputs, planned: ServiceLedger, record: ServiceLedger) -> dict[str, float]:
+    """Return by how much each ramp of `record` is backdated. `planned` precedes any relief of an overload."""
+    old = service.ledger
+    began_at = {
+        path: old.return_time(path) if old.returned.get(path) == start else service.now
+        for path, start in planned.returned.items()
+    }
+    return {path: at - record.returned[path] for path, at in began_at.items() if at > record.returned[path]}
 
 
 def _with_panic_evidence(

@@ -1,12 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
 """Describes the health of each address of a service's targets, for `gtm explain` and the dashboard."""
 
+from collections import Counter
+
 import msgspec
 
 from gtm.health.combined_checks import best_result, result_at
-from gtm.health.target_quorum import DnsDestination, FleetTargetVoters, target_voters
+from gtm.health.target_quorum import DnsDestination, FleetTargetVoters, ServiceVotes, target_voters
+from gtm.model.ids import ServiceKey
 from gtm.model.persistent_map import Map
-from gtm.model.vote import AddressVote
+from gtm.model.vote import AddressVote, TargetVotes
 from gtm.model.world import World
 from gtm.routing.inputs.service import ServiceInputs
 
@@ -70,6 +73,8 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """Each of the service's `healthChecks`. Absent for a single `healthCheck`."""
     minimum_checks: int | msgspec.UnsetType = msgspec.UNSET
     """The number of `checks` that must pass."""
+    is_outdated: bool | msgspec.UnsetType = msgspec.UNSET
+    """True if the plan counts it as healthy, but its check has stopped running on every witness."""
 
     def __str__(self) -> str:
         is_host_name = self.address and self.address not in self.target
@@ -82,7 +87,7 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
             state = "is unhealthy"
         elif any(vote.counts and not vote.healthy for vote in self.votes):
             state = "counts as healthy, because no quorum agrees that it fails"
-        elif self.votes and all(vote.is_outdated for vote in self.votes):
+        elif self.is_outdated:
             state = "has no current result, so it still counts as healthy"
         else:
             state = "is healthy" if self.votes else "has no result yet, so it counts as healthy"
@@ -115,7 +120,7 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
     """Return the health of every destination, by cluster and in configured order."""
     voters, spec = target_voters(world), service.spec
     minimum = len(spec.checks) - spec.tolerated_check_failures
-
+    stopped = _stopped_everywhere(world, service.key, voters)
     return [
         TargetStatus(
             cluster=cluster,
@@ -128,10 +133,51 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
             drained=address.drain is not None or msgspec.UNSET,
             checks=_check_statuses(world, service, address, voters) or msgspec.UNSET,
             minimum_checks=minimum if spec.health_checks and address.has_health_check else msgspec.UNSET,
+            is_outdated=_is_outdated(address, stopped) or msgspec.UNSET,
         )
         for cluster, destinations in sorted(service.destinations_by_cluster.items())
         for address in destinations.all
     ]
+
+
+def outdated_targets(world: World, key: ServiceKey, voters: FleetTargetVoters) -> Counter[str]:
+    """Count a service's targets with `TargetStatus.is_outdated` by cluster. Views show them as unknown."""
+    stopped = _stopped_everywhere(world, key, voters)
+    if not stopped or (resource := world.global_services().get(key)) is None:
+        return Counter()
+    ledger = world.service_ledgers.get(key)
+    votes = ServiceVotes(resource.spec, voters, world.target_votes[key], (ledger and ledger.failed) or ())
+    return Counter(
+        cluster
+        for cluster, destinations in votes.target_destinations().items()
+        for address in destinations.all
+        if _is_outdated(address, stopped)
+    )
+
+
+def _is_outdated(destination: DnsDestination, stopped: set[str]) -> bool:
+    return destination.has_health_check and destination.healthy and destination.target_key in stopped
+
+
+def _stopped_everywhere(world: World, key: ServiceKey, voters: FleetTargetVoters) -> set[str]:
+    """Return the targets whose witnesses all are silent or cannot run the check."""
+    known, current = set[str](), set[str]()
+    for witness, vote in world.target_votes.get(key, Map()).items():
+        stopped = _stopped_at_witness(vote)
+        known.update(vote.targets, stopped)
+        if witness in voters.voting_witnesses:
+            current |= vote.targets.keys() - stopped
+    return known - current
+
+
+def _stopped_at_witness(vote: TargetVotes) -> set[str]:
+    """With `healthChecks`, the checks that still run may be enough to confirm a result."""
+    return set(vote.errors or ()) | {
+        target
+        for target, checks in (vote.checks or {}).items()
+        if any(check.errors for check in checks.values())
+        and all(result.provisional for result in vote.targets.get(target, {}).values())
+    }
 
 
 def _own_votes(

@@ -62,7 +62,9 @@ async def test_the_previous_release_reads_reports_and_ledgers_with_new_fields():
         (key, written),
         (
             "ledger/shop/web",
-            codec.encode(ServiceLedger(failing_requests=("eu",), is_overloaded=True)).decode(),
+            codec.encode(
+                ServiceLedger(failing_requests=("eu",), is_overloaded=True, backdated_s={"eu/public": 30.0})
+            ).decode(),
         ),
         (key, written.replace('["shop.example.com"]', "1")),
     ]

@@ -32,8 +32,7 @@ class ServiceMapReads:
     async def map(self, request: web.Request) -> web.Response:
         """Show a service's sites and client localities, with their coordinates and the planned split."""
         world, plan = self._manager.world, self._manager.plan
-        service = plan.services[str(_known_service(request, plan))]
-        return json_response(await asyncio.to_thread(service_map, world, plan, service))
+        return json_response(await asyncio.to_thread(service_map, world, plan, _known_service(request, plan)))
 
     async def answer(self, request: web.Request) -> web.Response:
         """Show the client locality of an address, and the DNS answer that it gets for a service."""

@@ -95,6 +95,8 @@ class ClusterRow(Struct):
     """While `stale` is true, the responding process's current checks, or null if it has no result."""
     passive_replicas: EndpointCount = 0
     """The unhealthy endpoints of the single-active services for which the cluster is a reachable standby."""
+    unknown: EndpointCount = 0
+    """The targets that stay in rotation, but whose health check has stopped running. `healthy` omits them."""
 
 
 class WitnessRow(Struct):

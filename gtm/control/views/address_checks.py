@@ -44,7 +44,7 @@ class AddressCheck(msgspec.Struct, frozen=True, kw_only=True):
     address: str
     """The address or CNAME, or all addresses of a gateway. Empty if a host name is not resolved."""
     state: AddressHealthLabel
-    """`disputed`: some witnesses fail, but no quorum. `unchecked`: no witness has a result that counts."""
+    """`disputed`: some witnesses fail, but no quorum. `unchecked`: no witness has a current result."""
     votes: tuple[WitnessVote, ...]
     """The result of each witness that has one."""
     history: tuple[CheckChange, ...]
@@ -149,7 +149,8 @@ def _state_of(status: TargetStatus) -> AddressHealthLabel:
         return "unhealthy"
     if _failures(status):
         return "disputed"
-    return "healthy" if any(vote.counts for vote in status.votes) else "unchecked"
+    is_current = not status.is_outdated and any(vote.counts for vote in status.votes)
+    return "healthy" if is_current else "unchecked"
 
 
 def _gateway_statuses(

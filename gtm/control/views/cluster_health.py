@@ -22,6 +22,7 @@ _SERVICE_PROBLEMS = {
     "failing": "Requests fail here, although health checks pass.",
     "recovering": "Requests succeed here again, and traffic is returning.",
 }
+_STOPPED_CHECKS = "Health checks of its targets have stopped running. Those targets stay in rotation."
 
 _Finding = tuple[HealthLevel, str, str]
 """A level, a label and a sentence."""
@@ -117,10 +118,12 @@ def _reported_health(row: ApiJsonObject, failing: Sequence[ServiceSummary]) -> _
     expected = row["endpoints"] - row["passive_replicas"]
     if row["endpoints"] and expected <= 0:
         return "ok", "passive", "Its replicas respond, and another cluster is active."
-    if expected and not row["healthy"]:
+    if expected and not (row["healthy"] or row["unknown"]):
         return "critical", "all down", "No endpoint is healthy."
     if failing:
         return "warning", failing[0].health, _SERVICE_PROBLEMS[failing[0].health]
+    if row["unknown"]:
+        return "warning", "unknown", _STOPPED_CHECKS
     if row["healthy"] < DEGRADED_BELOW * expected:
         return "warning", "degraded", "Many of its endpoints are unhealthy."
     return "ok", "healthy", f"{row['why'][0].upper()}{row['why'][1:]}."

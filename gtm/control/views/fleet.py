@@ -12,6 +12,7 @@ from gtm.control.views._host_rows import cached_record_types, host_row
 from gtm.control.views.dates import date_of, service_with_dates, with_dates
 from gtm.health.fleet import view_fleet
 from gtm.health.liveness import liveness as liveness_of
+from gtm.health.target_quorum import target_voters
 from gtm.incidents import control_plane
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.model.calendar import Calendar
@@ -36,7 +37,7 @@ from gtm.policy.multicluster.unmatched_services import unmatched_services
 from gtm.recovery.switchover.observation import observe_groups
 from gtm.routing.answered_addresses import clusters_with_kept_addresses
 from gtm.routing.inputs.service import overrides_by_cluster, service_inputs_of
-from gtm.routing.target_status import TargetStatus, target_statuses
+from gtm.routing.target_status import TargetStatus, outdated_targets, target_statuses
 from gtm.routing.timing.flap_damping import SUPPRESS_ABOVE, decayed_penalty, reuse_at
 
 ApiJsonObject = dict[str, Any]
@@ -59,7 +60,11 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
             if not report.exposure or report.hosts or report.export:
                 reports_by_cluster.setdefault(name, []).append(report)
     targets: dict[str, list[ServiceCluster]] = {}
+    outdated = Counter[str]()
     if world.target_clusters():
+        voters = target_voters(world)
+        for key in world.target_votes:
+            outdated.update(outdated_targets(world, key, voters))
         for service in plan.services.values():
             for name, service_cluster in service.clusters.items():
                 targets.setdefault(name, []).append(service_cluster)
@@ -72,6 +77,7 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
         verdict = plan.clusters.get(name)
         liveness = verdict.liveness if verdict else None
         reports = targets.get(name, []) if view.is_agentless else reports_by_cluster.get(name, [])
+        unknown = outdated[name] if view.is_agentless else 0
         rows.append(
             {
                 "name": name,
@@ -89,7 +95,8 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
                 "gateways_in": gateways_in.get(name, []),
                 "services": len(reports),
                 "endpoints": sum(report.total for report in reports),
-                "healthy": sum(report.healthy for report in reports),
+                "healthy": max(0, sum(report.healthy for report in reports) - unknown),
+                "unknown": unknown,
                 "passive_replicas": replicas[name],
                 "why": NO_AGENT if view.is_agentless else liveness_sentence(name, liveness),
             }
@@ -294,7 +301,7 @@ def _failback_rows(ledger: ServiceLedger, plan_time: float, calendar: Calendar) 
         cluster, _, listener = path.partition("/")
         removal = ledger.out.get(path)
         penalty = ledger.penalty.get(path)
-        returned_at = ledger.returned.get(path)
+        returned_at = ledger.return_time(path) if path in ledger.returned else None
         reuse = reuse_at(penalty)
         rows.append(
             {

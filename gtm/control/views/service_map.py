@@ -6,13 +6,15 @@ from typing import Literal
 import msgspec
 
 from gtm.health.fleet import view_fleet
+from gtm.health.target_quorum import target_voters
 from gtm.incidents.services import is_passive
-from gtm.model.ids import EndpointCount, Side, SourceName, WholePercent
+from gtm.model.ids import EndpointCount, ServiceKey, Side, SourceName, WholePercent
 from gtm.model.locality import Coordinates
 from gtm.model.plan import ClusterVerdict, Liveness, Route, RoutingPlan, ServicePlan
 from gtm.model.reason import HEALTHY_FALLBACK_REASONS
 from gtm.model.world import World
 from gtm.policy.costs.distance import traffic_sources
+from gtm.routing.target_status import outdated_targets
 
 SiteState = Literal["down", "out of rotation", "passive", "in rotation"]
 
@@ -30,7 +32,7 @@ class MapSite(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     """The plan's reason if no client may use the cluster, or empty."""
     healthy: EndpointCount
-    """The number of healthy endpoints."""
+    """The number of healthy endpoints, without targets whose health check has stopped running."""
     total: EndpointCount
     """The number of endpoints."""
 
@@ -55,9 +57,10 @@ class ServiceMap(msgspec.Struct, frozen=True, kw_only=True):
     """The client localities, by name."""
 
 
-def service_map(world: World, plan: RoutingPlan, service: ServicePlan) -> ServiceMap:
+def service_map(world: World, plan: RoutingPlan, key: ServiceKey) -> ServiceMap:
     """Return the map of one of the plan's services."""
-    views = view_fleet(world)
+    service, views = plan.services[str(key)], view_fleet(world)
+    outdated = outdated_targets(world, key, target_voters(world))
     positions = {origin.source: origin.coordinates for origin in traffic_sources(world, views)}
     routes = service.client_routes()
     sites = []
@@ -76,7 +79,7 @@ def service_map(world: World, plan: RoutingPlan, service: ServicePlan) -> Servic
                 coordinates=views[name].coordinates if name in views else None,
                 state=state,
                 reason=reason,
-                healthy=counts.healthy,
+                healthy=max(0, counts.healthy - outdated[name]),
                 total=counts.total,
             )
         )

@@ -13,6 +13,7 @@ import msgspec
 
 from gtm.control.views.service_map import is_down
 from gtm.control.views.time_series import SeriesStore, TimeSeries
+from gtm.health.target_quorum import FleetTargetVoters, target_voters
 from gtm.incidents import figures
 from gtm.incidents.change_verdict import broken_changes
 from gtm.incidents.services import is_passive
@@ -26,6 +27,7 @@ from gtm.model.signals import Signal, latency_quantile_ms, merge_latency
 from gtm.model.world import World
 from gtm.routing.calls import failing_calls, gateways_to_restart
 from gtm.routing.inputs.demand import DemandByCluster, changed_services, demand_of, offered_load
+from gtm.routing.target_status import outdated_targets
 
 ServiceHealthLabel = Literal["down", "impaired", "failing", "recovering", "degraded", "healthy"]
 FAILING_RATIO = 0.05
@@ -84,12 +86,12 @@ class ServiceSummary(MeasuredTraffic, frozen=True, kw_only=True):
     `failing`: a cluster fails 5 % of its requests, or its callers' requests fail at its gateways, or a
     critical incident says that clients cannot reach the service.
     `recovering`: a cluster is returning from a gray failure.
-    `degraded`: a cluster is silent, is unreachable or has many unhealthy endpoints, or its gateways must
-    restart before they can report failed calls."""
+    `degraded`: a cluster is silent, is unreachable or has many unhealthy endpoints, a health check of its
+    targets has stopped running, or its gateways must restart before they can report failed calls."""
     affected: list[ClusterName]
     """The clusters that cause this health."""
     healthy: EndpointCount
-    """The number of healthy endpoints outside silent clusters."""
+    """The number of healthy endpoints outside silent clusters, without targets whose check has stopped."""
     total: EndpointCount
     """The number of endpoints outside silent clusters."""
 
@@ -186,6 +188,7 @@ class TrafficTable:
         self._reporting_agents = self._unreachable_clusters = self._uncounted_clusters = frozenset[str]()
         self._failing_calls: dict[ServiceName, dict[ClusterName, Signal]] = {}
         self._in_outage = frozenset[ServiceName]()
+        self._voters = FleetTargetVoters()
         self._summaries: dict[str, ServiceSummary] = {}
         self._history = SeriesStore(_METRICS, peak_metrics=("error_ratio", "p50_ms", "p99_ms"))
         self._responses = SeriesStore(("requests_per_s",), max_total_points=MAX_RESPONSE_POINTS)
@@ -208,9 +211,9 @@ class TrafficTable:
             frozenset(name for name, verdict in plan.clusters.items() if verdict.sides_out),
         )
         fleet_changed = fleet != (self._silent_clusters, self._reporting_agents, self._unreachable_clusters)
-        uncounted = frozenset(gateways_to_restart(world))
-        fleet_changed |= uncounted != self._uncounted_clusters
-        self._uncounted_clusters = uncounted
+        uncounted, voters = frozenset(gateways_to_restart(world)), target_voters(world)
+        fleet_changed |= (uncounted, voters) != (self._uncounted_clusters, self._voters)
+        self._uncounted_clusters, self._voters = uncounted, voters
         demand_changed = changed_services(self._demand, demand)
         broken = {name for _, each in broken_changes(world, plan, changes) for name in each.services}
         calls = failing_calls(world, broken) if etcd_connected else {}
@@ -223,6 +226,7 @@ class TrafficTable:
             or calls.get(name) != self._failing_calls.get(name)
             or service is not self._plans.get(name)
             or world.signals.get(key := ServiceKey.parse(name)) is not self._world.signals.get(key)
+            or world.target_votes.get(key) is not self._world.target_votes.get(key)
         ]
         self._in_outage = in_outage
         self._world, self._plans, self._demand = world, plan.services, demand
@@ -305,6 +309,8 @@ class TrafficTable:
         signals = self._signals(service_name)
         silent, calls = self._silent_clusters, self._failing_calls.get(service_name, {})
         healthy, total = figures.endpoint_counts(plan, silent)
+        outdated = outdated_targets(self._world, ServiceKey.parse(service_name), self._voters)
+        healthy -= sum(count for cluster, count in outdated.items() if not silent.includes(cluster))
         used = {name: counts for name, counts in plan.clusters.items() if not is_passive(plan, name)}
         # A STALE cluster still gets traffic, so a silent agent does not make a service down.
         is_up = any(
@@ -322,6 +328,7 @@ class TrafficTable:
                 for cluster, counts in used.items()
                 if silent.includes(cluster)
                 or cluster in self._unreachable_clusters
+                or cluster in outdated
                 or counts.healthy < DEGRADED_BELOW * counts.total
             ),
         }
@@ -338,7 +345,7 @@ class TrafficTable:
             hosts=plan.hosts,
             health=health,
             affected=causes.get(health, []),
-            healthy=healthy,
+            healthy=max(0, healthy),
             total=total,
             **self._measure_service(service_name, signals.values()),
         )

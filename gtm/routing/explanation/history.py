@@ -30,7 +30,7 @@ def describe_ledger(service: ServiceInputs, cluster_name: str, world: World) -> 
             reason = f": {ledger.out[key].reason}" if has_listeners else ""
             texts.append(f"{listener}out of rotation for {age(ledger.out[key].at)}{reason}")
         if key in ledger.returned:
-            texts.append(f"{listener}recovered {age(ledger.returned[key])} ago")
+            texts.append(f"{listener}recovered {age(ledger.return_time(key))} ago")
         if key in ledger.held:
             texts.append(f"{listener}ramp paused at {ledger.held[key]} %")
         if key in ledger.drains:

@@ -102,7 +102,7 @@ function card(cluster, flows, mayAct) {
   const { tone, word, text } = standing(cluster);
   const rate = flows.filter((flow) => flow.cluster === cluster.name).reduce((sum, flow) => sum + (flow.requests_per_s ?? 0), 0);
   const silent = isSilent(cluster);
-  const details = [cluster.region, !silent && cluster.passive_replicas && `${cluster.passive_replicas} on standby`, cluster.has_agent && `${gatewayCount(cluster)} gateways in rotation`, !silent && rate && `${number(rate)} requests/s planned`];
+  const details = [cluster.region, !silent && cluster.unknown && `${cluster.unknown} unknown`, !silent && cluster.passive_replicas && `${cluster.passive_replicas} on standby`, cluster.has_agent && `${gatewayCount(cluster)} gateways in rotation`, !silent && rate && `${number(rate)} requests/s planned`];
   return h("article", { class: `card cluster ${tone}`, "data-key": cluster.name },
     h("div", { class: "head" }, h("h3", {}, cluster.name), tag(tone, word)),
     h("p", { class: silent && "old" }, h("span", { class: "big number" }, `${cluster.healthy} of ${cluster.endpoints}`), h("span", { class: "quiet small" }, silent ? " were healthy" : " endpoints healthy")),

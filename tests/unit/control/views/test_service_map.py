@@ -48,7 +48,7 @@ def answer(world, place, table):
 
 def sites_of(world):
     plan = compute_plan(world)[0]
-    return {site.cluster: site for site in service_map(world, plan, plan.services[str(WEB)]).sites}
+    return {site.cluster: site for site in service_map(world, plan, WEB).sites}
 
 
 def test_a_client_is_unlocated_until_dns_has_loaded_the_geoip_file():

@@ -1,0 +1,66 @@
+# SPDX-License-Identifier: Apache-2.0
+"""No view counts a target as healthy once its health check has stopped running."""
+
+import pytest
+from msgspec.structs import replace
+
+from gtm.cli.watch import describe_endpoints
+from gtm.control.views.address_checks import CheckTable
+from gtm.control.views.cluster_health import with_health
+from gtm.control.views.fleet import cluster_views
+from gtm.control.views.service_map import service_map
+from gtm.control.views.traffic import TrafficTable
+from gtm.model.vote import CheckVotes
+from gtm.routing.compute import compute_plan
+from tests.support.targets import FRA1, FRA2, NYC, WEB, answers, fleet, results, service, silenced, voted
+
+NAMED = [{"name": "app", "protocol": "HTTPS"}, {"name": "port", "protocol": "TCP", "port": 443}]
+
+
+def running():
+    return voted(fleet(), results())
+
+
+def stopped(*addresses, sites="abc"):
+    return voted(running(), replace(results(), errors=addresses), sites)
+
+
+def named_check_stopped():
+    checks = {each: {"app": CheckVotes(errors={each: "no secret"})} for each in (FRA1, FRA2)}
+    world = fleet(service(healthCheck=None, healthChecks=NAMED))
+    return voted(world, replace(results(passing=[NYC]), checks=checks))
+
+
+def fra_row(world):
+    rows = with_health(cluster_views(world, compute_plan(world)[0]), world, ())
+    return next(row for row in rows if row["name"] == "fra")
+
+
+@pytest.mark.parametrize(
+    "state", [lambda: stopped(FRA1, FRA2), lambda: silenced(running(), "abc"), named_check_stopped]
+)
+def test_every_view_says_unknown_and_the_answers_stay(state):
+    world, checks, traffic = state(), CheckTable(), TrafficTable()
+    plan, row = compute_plan(world)[0], fra_row(world)
+    assert answers(world) == answers(running())
+    assert describe_endpoints(row) == "0/2 healthy, 2 unknown"
+    assert (row["health"].level, row["health"].label) == ("warning", "unknown")
+    checks.update(0.0, world, plan)
+    assert {each.state for each in checks.rows() if each.cluster == "fra"} == {"unchecked"}
+    traffic.update(0.0, world, plan)
+    assert traffic.services()[0].health == "degraded"
+    fra = next(site for site in service_map(world, plan, WEB).sites if site.cluster == "fra")
+    assert (fra.state, fra.healthy) == ("in rotation", 0)
+
+
+def test_the_summary_follows_the_votes_although_the_plan_stays():
+    traffic, plan = TrafficTable(), compute_plan(running())[0]
+    for world, expected in ((running(), 4), (stopped(FRA1), 3), (running(), 4)):
+        traffic.update(0.0, world, plan)
+        assert traffic.services()[0].healthy == expected
+
+
+def test_one_witness_that_runs_the_check_is_enough():
+    row = fra_row(stopped(FRA1, FRA2, sites="ab"))
+    assert (describe_endpoints(row), row["health"].label) == ("2/2 healthy", "healthy")
+    assert describe_endpoints(fra_row(stopped(FRA1))) == "1/2 healthy, 1 unknown"
