@@ -5,8 +5,10 @@ import shutil
 
 import pytest
 
+from gtm.xds.gates.gate import Gate
+from gtm.xds.resources.names import LOCAL_ZONE
 from tests.integration.agent.test_single_active import served_by
-from tests.integration.agent.two_clusters import two_clusters
+from tests.integration.agent.two_clusters import DB, two_clusters
 from tests.integration.manager.stage import Stage, running
 from tests.support.tcp_backend import answers
 from tests.support.waiting import until, until_answered
@@ -69,7 +71,9 @@ async def test_a_successor_opens_a_new_gateway_that_connected_before_the_open_on
         await replacement.wait_listening("egress")
 
         async def is_open():
-            return any((await replacement.counters("gtm-gate.shop.*membership_healthy")).values())
+            # The direct hop has a similar name, and is healthy while the gate is still closed.
+            gauges = await replacement.counters("gtm-gate.shop.*membership_healthy")
+            return gauges.get(f"cluster.{Gate(DB, LOCAL_ZONE).name}.membership_healthy")
 
         assert not await is_open()
         eu.envoy.cont()
