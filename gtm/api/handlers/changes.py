@@ -181,7 +181,9 @@ class ChangeHandlers:
         await require_if_match(request, partial(documents_response, request, world))
         if body.whole_file:
             return await self._diff_whole_file(body, preview)
-        prepared = await asyncio.to_thread(prepare_text, world, body.text, (), body.confirm)
+        prepared = await asyncio.to_thread(
+            prepare_text, world, body.text, (), body.confirm, observe_by_default=preview.observes_by_default
+        )
         file_errors = check_file_owned(self._manager, prepared.documents, (), dry_run=body.dry_run)
         intent = body.intent()
         await intent.check(self._manager, world, prepared.documents, ())
@@ -249,7 +251,7 @@ class ChangeHandlers:
         preview = PreviewResponse(self._manager)
         world = preview.world
         await require_if_match(request, partial(documents_response, request, world))
-        replacements, replacement_errors = await asyncio.to_thread(_replacements, world, body, targets)
+        replacements, replacement_errors = await asyncio.to_thread(_replacements, preview, body, targets)
         file_errors = check_file_owned(self._manager, replacements, targets, dry_run=body.dry_run)
         intent = body.intent()
         await intent.check(self._manager, world, replacements, targets)
@@ -352,12 +354,18 @@ def _held_edit(world: World, documents: Sequence[Document]) -> dict[str, HeldEdi
 
 
 def _replacements(
-    world: World, body: Deletion, targets: Sequence[DocumentKey]
+    preview: PreviewResponse, body: Deletion, targets: Sequence[DocumentKey]
 ) -> tuple[Sequence[Document], list[str]]:
     """Return the resources that a deletion also writes, and the failed safety checks of the whole change."""
     if not body.replacements:
         return (), []
-    prepared = prepare_text(world, body.replacements, set(targets), body.confirm)
+    prepared = prepare_text(
+        preview.world,
+        body.replacements,
+        set(targets),
+        body.confirm,
+        observe_by_default=preview.observes_by_default,
+    )
     if both := sorted({document.key for document in prepared.documents}.intersection(targets)):
         raise ConfigError([f"{key}: is both deleted and in replacements; choose one" for key in both])
     return prepared.documents, prepared.failed_checks
