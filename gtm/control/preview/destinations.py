@@ -259,7 +259,7 @@ def _rules(service: Service, port: ServicePortConfig, host: str, *, is_public: b
         for http_rule in rules:
             # A rule that gains or loses a listener still matches the same requests on this one.
             matches = tuple(
-                replace(match, on_egress_listener=True, on_public_listener=True)
+                replace(match, on_egress_listener=True, on_public_listener=True, is_skipped=False)
                 for match in http_rule.matches
             )
             if http_rule.redirect is None and http_rule.direct_response is None:
