@@ -1,6 +1,6 @@
 // The SPIRE server and agent that tests run; `.ci/setup spire` builds them into a cache.
 module gtm.internal/tests/spire
 
-go 1.25
+go 1.27
 
-require github.com/spiffe/spire v1.13.3
+require github.com/spiffe/spire v1.15.5
