@@ -221,7 +221,7 @@ class BoundService(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class SiteReadiness(msgspec.Struct, frozen=True, kw_only=True):
-    """Whether every service would fail over by itself or with a recovery plan after the loss of a site."""
+    """Whether every service could be restored after the loss of a site."""
 
     site: str
     """The site's name. By default, each cluster is a site."""

@@ -245,7 +245,7 @@ def service(name, **spec):
     }
 
 
-async def test_targets_without_a_health_check_get_the_verdict_of_the_forecast(lab):
+async def test_targets_without_a_health_check_add_the_caveat_that_the_forecast_has(lab):
     targets = [{"cluster": "eu", "address": "127.0.10.81"}, {"cluster": "us", "address": "127.0.11.81"}]
     routing = {"strategy": "failover", "order": ["eu", "us"]}
     caveat = "shop/site: the loss of eu would not be detected"
@@ -253,7 +253,7 @@ async def test_targets_without_a_health_check_get_the_verdict_of_the_forecast(la
         await app.apply(service("site", hosts=["site.shop.example.com"], targets=targets, routing=routing))
         try:
             status = await app.wait_for_output("recovery status --site eu", caveat)
-            assert "Can we lose eu now? no" in status
+            assert "Can we lose eu now? yes, with caveats" in status
             await app.wait_for_output("whatif --without eu", caveat)
         finally:
             await lab.run("gtm delete GlobalService shop/site --force --reason 'the test has ended'")

@@ -92,11 +92,8 @@ async def test_a_bound_service_is_listed_and_keeps_serving_through_a_drain(shop)
 
 async def test_the_printed_command_moves_a_service_without_a_health_check(shop):
     shop.write(is_checked=False)
-    await shop.until_status("Can we lose eu now? no")
-    await shop.gtm("whatif --each", code=1)
-    command = (
-        (await shop.gtm("recovery status", code=1)).partition("after fencing it: gtm ")[2].splitlines()[0]
-    )
+    await shop.until_status("Can we lose eu now? yes, with caveats")
+    command = (await shop.gtm("recovery status")).partition("after fencing it: gtm ")[2].splitlines()[0]
     await shop.gtm(command)
     await shop.up.until_answer("web.shop.test", US)
 

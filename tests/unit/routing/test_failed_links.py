@@ -163,10 +163,6 @@ def test_explain_mentions_a_failed_link_for_its_caller_only(healthy_in_eu, effec
 
 def test_site_is_not_ready_if_a_surviving_caller_would_need_the_link():
     def states(world):
-        # The service has no hosts, because DNS would not notice the loss in this fleet.
-        web = world.global_services()[WEB]
-        web = web.model_copy(update={"spec": web.spec.model_copy(update={"hosts": ()})})
-        world = world.evolve(documents=world.documents.set(web.key, web))
         return {site.site: site.state for site in recovery_status(world, compute_plan(world)[0]).sites}
 
     assert states(broken()) == {"eu": "ready", "us": "ready"}

@@ -66,7 +66,7 @@ def test_all_three_commands_show_the_same_gap():
     (site,) = (each for each in recovery_status(world, planned.plan, etcd=etcd).sites if each.site == "fra")
     risks = find_risks(DoctorInput(world=world, now_s=0, heartbeat_s=5, etcd_members=(), etcd=etcd))
     assert whatif.endswith(reason)
-    assert (site.state, site.reasons[1:], site.commands) == ("not-ready", (whatif,), ("gtm takeover nyc",))
+    assert (site.reasons, site.commands) == ((whatif,), ("gtm takeover nyc",))
     assert [risk.rule for risk in risks if risk.what.endswith(f"shop/web: {reason}")] == ["targets"]
 
 

@@ -65,7 +65,6 @@ async def status(
     """Show whether each site can be lost now, and whether each recovery plan is ready.
 
     Exits with 1 unless the answer is yes for every site shown. Missing or old evidence counts as unknown.
-    The answer is never yes for a loss that `gtm whatif` finds failing or unknown.
     A service that is bound to a cluster is listed, but does not decide the answer.
 
     Examples:

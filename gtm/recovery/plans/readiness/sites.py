@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Answers for each site whether every service could be restored after its loss.
 
-Invariant: a site is ready only if the verdict of `gtm whatif` on its loss is neither failing nor unknown.
+Invariant: a site is ready only if the forecast of its loss is neither failing nor unknown. The forecast is
+that of `gtm whatif`, but assumes that the operator has run the printed commands.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -41,7 +42,7 @@ from gtm.routing.impairments import clusters_of
 from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.routing.simulation.failed_links import FailedLinks, describe_link, failed_peers
 from gtm.routing.simulation.impact import ForecastBaseline, Outlook, forecast_baseline, forecast_from_baseline
-from gtm.routing.simulation.loss_verdict import Cause, describe_gaps
+from gtm.routing.simulation.loss_verdict import Cause, LossVerdict, describe_gaps
 from gtm.routing.simulation.losses import AfterLoss, apply_loss
 from gtm.routing.simulation.plan_diff import Comparison
 from gtm.routing.simulation.verdict import forecast_verdict
@@ -97,7 +98,7 @@ def recovery_status(
         elif store.problem and store.problem[0] is Readiness.NOT_READY:
             commands = []  # Each of them writes to etcd.
         if worst_state(findings) is Readiness.READY:
-            loss = apply_loss(world, planned, lost, verdict)
+            loss = apply_loss(world, planned, lost, LossVerdict())  # The commands close every gap.
             _, forecast = forecast_loss(baseline(), world, loss, plans, lost, is_current=True)
             findings = [*_forecast_findings(forecast, lost), *findings]
         sites.append(

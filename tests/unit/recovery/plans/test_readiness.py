@@ -151,9 +151,7 @@ def test_a_failure_of_the_standby_counts_before_the_next_check():
 @pytest.mark.parametrize("steps", [STEPS[1:], STEPS[1:2]])
 def test_the_standby_needs_capacity_for_the_demand(rate, state, steps):
     service = fleet().global_services()[WEB]
-    capacity = CapacityPart(requests_per_second_per_endpoint=100)
-    # The service has no hosts, because DNS would not notice the loss in this fleet.
-    spec = service.spec.model_copy(update={"capacity": capacity, "hosts": ()})
+    spec = service.spec.model_copy(update={"capacity": CapacityPart(requests_per_second_per_endpoint=100)})
     records = {keys.document(service.key): service.model_copy(update={"spec": spec})}
     world = restore_world(fleet(), records | plan(steps=steps) | web("us", 2, 2))
     world = checked(with_demand(world, {str(WEB): {"cluster:eu": rate}}))

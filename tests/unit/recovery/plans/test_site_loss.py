@@ -85,8 +85,8 @@ def test_a_tie_breaker_makes_a_takeover_unnecessary(name):
 def test_a_service_that_holds_its_answers_needs_a_takeover():
     world = web_fleet({"withoutQuorum": "hold"})
     eu = answer(world, "eu", etcd("eu", "us"))
-    assert (eu.state, eu.commands) == ("not-ready", ("gtm takeover us",))
-    assert "shop/web" in eu.reasons[-1]
+    assert (eu.state, eu.commands) == ("ready", ("gtm takeover us",))
+    assert "shop/web" in eu.reasons[0]
     assert answer(world, "us", etcd("eu", "us")).commands == ()
     assert answer(web_fleet(), "eu", etcd("eu", "us")).commands == ()
 
@@ -95,7 +95,7 @@ def test_a_loss_that_nothing_detects_is_named_as_whatif_names_it():
     world = web_fleet(healthCheck=None)
     (sentence,) = _forecast(settle_ledgers(world), WhatIf(without=["eu"]), {}, ANY_OBSERVER)["undetected"]
     eu = answer(world, "eu")
-    assert (eu.reasons[1:], eu.commands) == ((sentence,), (FORCE_DOWN,))
+    assert (eu.reasons, eu.commands) == ((sentence,), (FORCE_DOWN,))
 
 
 def test_a_service_without_a_plan_gets_its_switchover():
@@ -139,8 +139,6 @@ def loaded_fleet(rps):
     ("state", "members", "result", "readiness"),
     [
         (web_fleet, None, "capacity-unknown", "ready"),
-        (lambda: web_fleet(healthCheck=None), None, "failing", "not-ready"),
-        (lambda: web_fleet({"withoutQuorum": "hold"}), etcd("eu", "us"), "failing", "not-ready"),
         (lambda: loaded_fleet(40), None, "ok", "ready"),
         (lambda: loaded_fleet(95), None, "failing", "not-ready"),
         (ready_fleet, etcd("eu", "us"), "caveat", "ready"),
@@ -154,3 +152,11 @@ def test_the_answer_is_yes_only_if_whatif_agrees(state, members, result, readine
     eu = answer(world, "eu", members)
     assert (verdict["result"], eu.state) == (result, readiness), verdict
     assert readiness == "ready" or eu.reasons[0].startswith(verdict["summary"])
+
+
+@pytest.mark.parametrize(("rps", "state"), [(5, "ready"), (50, "not-ready")])
+def test_the_standby_needs_capacity_for_the_clients_that_a_takeover_would_move(rps, state):
+    world = settle_ledgers(with_load(web_fleet({"withoutQuorum": "hold"}), rps))
+    eu = answer(world, "eu", etcd("eu", "us"))
+    assert (eu.state, eu.commands) == (state, ("gtm takeover us",)), eu.reasons
+    assert "DNS would keep returning" in eu.reasons[-1]
