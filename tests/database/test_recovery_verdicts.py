@@ -270,7 +270,11 @@ async def test_a_service_that_only_eu_exports_decides_the_answer_until_it_is_bou
             await app.apply(service("reports", ports=ports, boundTo="eu"))
             await app.wait_for_output("recovery status --site eu", "lost with it: shop/reports")
             succeeds(await app.gtm("recovery status --site eu"))
-            succeeds(await app.gtm("whatif --each"))
+            # The lab's shop/checkout needs a takeover, so the forecast fails for that service alone.
+            lines = (await app.gtm("whatif --each")).out.splitlines()
+            assert [line for line in lines if "shop/reports" in line] == [
+                "without eu  bound: shop/reports is bound to eu, and is lost with it"
+            ]
             succeeds(await app.recover(PLANNED))
             assert await app.write_through("us") == {"us"}
             succeeds(await app.gtm("drain eu --dry-run"))
