@@ -9,7 +9,7 @@ from gtm.health.combined_checks import best_result, result_at
 from gtm.health.target_quorum import DnsDestination, FleetTargetVoters, ServiceVotes, target_voters
 from gtm.model.ids import ServiceKey
 from gtm.model.persistent_map import Map
-from gtm.model.vote import AddressVote, TargetVotes
+from gtm.model.vote import AddressVote
 from gtm.model.world import World
 from gtm.routing.inputs.service import ServiceInputs
 
@@ -74,7 +74,7 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     minimum_checks: int | msgspec.UnsetType = msgspec.UNSET
     """The number of `checks` that must pass."""
     is_outdated: bool | msgspec.UnsetType = msgspec.UNSET
-    """True if the plan counts it as healthy, but its check has stopped running on every witness."""
+    """True if the plan counts it as healthy, but no witness has a current result of its check."""
 
     def __str__(self) -> str:
         is_host_name = self.address and self.address not in self.target
@@ -87,10 +87,12 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
             state = "is unhealthy"
         elif any(vote.counts and not vote.healthy for vote in self.votes):
             state = "counts as healthy, because no quorum agrees that it fails"
+        elif not self.votes:
+            state = "has no result yet, so it counts as healthy"
         elif self.is_outdated:
             state = "has no current result, so it still counts as healthy"
         else:
-            state = "is healthy" if self.votes else "has no result yet, so it counts as healthy"
+            state = "is healthy"
         facts = [f"{name} {state}"]
         if self.drained:
             facts.append("drained")
@@ -120,7 +122,7 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
     """Return the health of every destination, by cluster and in configured order."""
     voters, spec = target_voters(world), service.spec
     minimum = len(spec.checks) - spec.tolerated_check_failures
-    stopped = _stopped_everywhere(world, service.key, voters)
+    current = _targets_with_current_results(world, service.key, voters)
     return [
         TargetStatus(
             cluster=cluster,
@@ -133,7 +135,7 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
             drained=address.drain is not None or msgspec.UNSET,
             checks=_check_statuses(world, service, address, voters) or msgspec.UNSET,
             minimum_checks=minimum if spec.health_checks and address.has_health_check else msgspec.UNSET,
-            is_outdated=_is_outdated(address, stopped) or msgspec.UNSET,
+            is_outdated=_is_outdated(address, current) or msgspec.UNSET,
         )
         for cluster, destinations in sorted(service.destinations_by_cluster.items())
         for address in destinations.all
@@ -142,41 +144,35 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
 
 def outdated_targets(world: World, key: ServiceKey, voters: FleetTargetVoters) -> Counter[str]:
     """Count a service's targets with `TargetStatus.is_outdated` by cluster. Views show them as unknown."""
-    stopped = _stopped_everywhere(world, key, voters)
-    if not stopped or (resource := world.global_services().get(key)) is None:
+    resource = world.global_services().get(key)
+    if resource is None or not resource.spec.has_checks:
+        return Counter()
+    current = _targets_with_current_results(world, key, voters)
+    if all(target.key in current for target in resource.spec.targets or () if target.check):
         return Counter()
     ledger = world.service_ledgers.get(key)
-    votes = ServiceVotes(resource.spec, voters, world.target_votes[key], (ledger and ledger.failed) or ())
+    failed = (ledger and ledger.failed) or ()
+    votes = ServiceVotes(resource.spec, voters, world.target_votes.get(key, Map()), failed)
     return Counter(
         cluster
         for cluster, destinations in votes.target_destinations().items()
         for address in destinations.all
-        if _is_outdated(address, stopped)
+        if _is_outdated(address, current)
     )
 
 
-def _is_outdated(destination: DnsDestination, stopped: set[str]) -> bool:
-    return destination.has_health_check and destination.healthy and destination.target_key in stopped
+def _is_outdated(destination: DnsDestination, current: set[str]) -> bool:
+    return destination.has_health_check and destination.healthy and destination.target_key not in current
 
 
-def _stopped_everywhere(world: World, key: ServiceKey, voters: FleetTargetVoters) -> set[str]:
-    """Return the targets whose witnesses all are silent or cannot run the check."""
-    known, current = set[str](), set[str]()
-    for witness, vote in world.target_votes.get(key, Map()).items():
-        stopped = _stopped_at_witness(vote)
-        known.update(vote.targets, stopped)
-        if witness in voters.voting_witnesses:
-            current |= vote.targets.keys() - stopped
-    return known - current
-
-
-def _stopped_at_witness(vote: TargetVotes) -> set[str]:
-    """With `healthChecks`, the checks that still run may be enough to confirm a result."""
-    return set(vote.errors or ()) | {
+def _targets_with_current_results(world: World, key: ServiceKey, voters: FleetTargetVoters) -> set[str]:
+    """Return the targets for which a voting witness runs the check and has a confirmed result."""
+    return {
         target
-        for target, checks in (vote.checks or {}).items()
-        if any(check.errors for check in checks.values())
-        and all(result.provisional for result in vote.targets.get(target, {}).values())
+        for witness, vote in world.target_votes.get(key, Map()).items()
+        if witness in voters.voting_witnesses
+        for target, results in vote.targets.items()
+        if target not in (vote.errors or ()) and not all(result.provisional for result in results.values())
     }
 
 

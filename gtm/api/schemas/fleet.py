@@ -96,7 +96,7 @@ class ClusterRow(Struct):
     passive_replicas: EndpointCount = 0
     """The unhealthy endpoints of the single-active services for which the cluster is a reachable standby."""
     unknown: EndpointCount = 0
-    """The targets that stay in rotation, but whose health check has stopped running. `healthy` omits them."""
+    """The targets that stay in rotation, but have no current check result. `healthy` omits them."""
 
 
 class WitnessRow(Struct):

@@ -22,7 +22,7 @@ _SERVICE_PROBLEMS = {
     "failing": "Requests fail here, although health checks pass.",
     "recovering": "Requests succeed here again, and traffic is returning.",
 }
-_STOPPED_CHECKS = "Health checks of its targets have stopped running. Those targets stay in rotation."
+_UNKNOWN_TARGETS = "Some of its targets have no current check result. Those targets stay in rotation."
 
 _Finding = tuple[HealthLevel, str, str]
 """A level, a label and a sentence."""
@@ -123,7 +123,7 @@ def _reported_health(row: ApiJsonObject, failing: Sequence[ServiceSummary]) -> _
     if failing:
         return "warning", failing[0].health, _SERVICE_PROBLEMS[failing[0].health]
     if row["unknown"]:
-        return "warning", "unknown", _STOPPED_CHECKS
+        return "warning", "unknown", _UNKNOWN_TARGETS
     if row["healthy"] < DEGRADED_BELOW * expected:
         return "warning", "degraded", "Many of its endpoints are unhealthy."
     return "ok", "healthy", f"{row['why'][0].upper()}{row['why'][1:]}."

@@ -63,7 +63,7 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
     outdated = Counter[str]()
     if world.target_clusters():
         voters = target_voters(world)
-        for key in world.target_votes:
+        for key in world.global_services():
             outdated.update(outdated_targets(world, key, voters))
         for service in plan.services.values():
             for name, service_cluster in service.clusters.items():

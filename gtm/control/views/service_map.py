@@ -32,7 +32,7 @@ class MapSite(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     """The plan's reason if no client may use the cluster, or empty."""
     healthy: EndpointCount
-    """The number of healthy endpoints, without targets whose health check has stopped running."""
+    """The number of healthy endpoints, without targets that have no current check result."""
     total: EndpointCount
     """The number of endpoints."""
 

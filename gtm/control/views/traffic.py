@@ -86,8 +86,8 @@ class ServiceSummary(MeasuredTraffic, frozen=True, kw_only=True):
     `failing`: a cluster fails 5 % of its requests, or its callers' requests fail at its gateways, or a
     critical incident says that clients cannot reach the service.
     `recovering`: a cluster is returning from a gray failure.
-    `degraded`: a cluster is silent, is unreachable or has many unhealthy endpoints, a health check of its
-    targets has stopped running, or its gateways must restart before they can report failed calls."""
+    `degraded`: a cluster is silent, is unreachable or has many unhealthy endpoints, one of its targets
+    has no current check result, or its gateways must restart before they can report failed calls."""
     affected: list[ClusterName]
     """The clusters that cause this health."""
     healthy: EndpointCount

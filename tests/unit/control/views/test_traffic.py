@@ -24,6 +24,13 @@ FAST = Signal(attempts=600, window_s=60, latency=(0, 0, 0, 600))
 BAD = Signal(attempts=50, window_s=5, errors=20, latency=(0,) * 9 + (50,))
 
 
+def checked_fleet(*services):
+    world = targets.fleet(*services)
+    for key in world.global_services():
+        world = targets.voted(world, targets.results(), key=key)
+    return world
+
+
 def measured(world, **signals):
     beats = {name: WitnessHeartbeat(instance="one", sequence=1) for name in signals}
     return world.evolve(signals=Map({WEB: Map(signals)}), heartbeats=world.heartbeats.update(beats))
@@ -36,7 +43,7 @@ def table_of(world):
 
 
 def test_clusters_with_different_windows_are_weighted_by_rate():
-    found = table_of(measured(targets.fleet(), fra=FAST, nyc=BAD)).service("shop/web", 0, 60)
+    found = table_of(measured(checked_fleet(), fra=FAST, nyc=BAD)).service("shop/web", 0, 60)
     summary = found.summary
     assert (summary.health, summary.affected) == ("failing", ["nyc"])
     assert (summary.requests_per_s, summary.error_ratio, summary.p50_ms) == (20, 0.2, 8)
@@ -48,7 +55,7 @@ def test_response_classes_are_unknown_unless_every_signal_counts_statuses():
     counted = replace(FAST, errors=60, by_outcome=True, statuses={404: 90, 429: 30, 503: 50})
 
     def classes(**signals):
-        traffic = table_of(measured(targets.fleet(), **signals)).service("shop/web", 0, 60)
+        traffic = table_of(measured(checked_fleet(), **signals)).service("shop/web", 0, 60)
         rates = {series.name: series.values["requests_per_s"][-1] for series in traffic.responses.series}
         return traffic.summary.success_ratio, traffic.summary.client_error_ratio, rates
 
@@ -59,7 +66,7 @@ def test_response_classes_are_unknown_unless_every_signal_counts_statuses():
 
 def test_subsets_are_added_up_over_clusters():
     signal = Signal(attempts=1200, window_s=60, errors=240, subsets={"v1": FAST, "v2": BAD})
-    world = measured(targets.fleet(), fra=signal, nyc=replace(FAST, subsets={"v1": FAST}))
+    world = measured(checked_fleet(), fra=signal, nyc=replace(FAST, subsets={"v1": FAST}))
     subsets = table_of(world).service("shop/web", 0, 60).subsets
     assert [(row.subset, row.requests_per_s, row.measured_share, row.error_ratio) for row in subsets] == [
         ("v1", 20, 0.667, 0),
@@ -69,7 +76,7 @@ def test_subsets_are_added_up_over_clusters():
 
 @pytest.mark.parametrize("lost", ["etcd", "agent"])
 def test_signals_that_are_not_current_are_no_data(lost):
-    world = measured(targets.fleet(), nyc=BAD)
+    world = measured(checked_fleet(), nyc=BAD)
     table, plan = TrafficTable(), compute_plan(world)[0]
     table.update(0, world, plan)
     after = world.evolve(heartbeats=world.heartbeats.delete("nyc")) if lost == "agent" else world
@@ -84,7 +91,7 @@ def test_signals_that_are_not_current_are_no_data(lost):
     ("state", "health"), [("impaired", "impaired"), ("recovering", "recovering"), ("suspect", "healthy")]
 )
 def test_only_a_confirmed_impairment_is_shown(state, health):
-    world, table = targets.fleet(), TrafficTable()
+    world, table = checked_fleet(), TrafficTable()
     plan = compute_plan(world)[0]
     web = replace(plan.services["shop/web"], impaired={"fra": Impairment(state=ImpairmentState(state))})
     table.update(0, world, replace(plan, services={"shop/web": web}))
@@ -92,7 +99,7 @@ def test_only_a_confirmed_impairment_is_shown(state, health):
 
 
 def test_the_graph_keeps_the_worst_services_and_an_update_leaves_the_others_alone():
-    world = targets.fleet(targets.service(), *(targets.service(name=f"a{number}") for number in range(30)))
+    world = checked_fleet(targets.service(), *(targets.service(name=f"a{number}") for number in range(30)))
     table, plan = TrafficTable(), compute_plan(world)[0]
     table.update(0, measured(world, fra=FAST), plan)
     (other,) = table.services("a17")
@@ -155,7 +162,7 @@ async def test_requests_are_validated(path, status):
     ],
 )
 def test_a_service_fails_while_an_incident_says_that_clients_cannot_reach_it(kind, severity, health):
-    world = measured(targets.fleet(), fra=FAST)
+    world = measured(checked_fleet(), fra=FAST)
     table, plan = TrafficTable(), compute_plan(world)[0]
     incident = Incident(id=kind, kind=kind, severity=severity, summary="", services=(str(WEB),))
     for at_s, (incidents, expected) in enumerate([([], "healthy"), ([incident], health), ([], "healthy")]):

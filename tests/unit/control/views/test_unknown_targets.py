@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""No view counts a target as healthy once its health check has stopped running."""
+"""No view counts a target as healthy unless its health check has a current result."""
 
 import pytest
 from msgspec.structs import replace
@@ -10,6 +10,7 @@ from gtm.control.views.cluster_health import with_health
 from gtm.control.views.fleet import cluster_views
 from gtm.control.views.service_map import service_map
 from gtm.control.views.traffic import TrafficTable
+from gtm.health.target_quorum import with_provisional_passes
 from gtm.model.vote import CheckVotes
 from gtm.routing.compute import compute_plan
 from tests.support.targets import FRA1, FRA2, NYC, WEB, answers, fleet, results, service, silenced, voted
@@ -37,7 +38,16 @@ def fra_row(world):
 
 
 @pytest.mark.parametrize(
-    "state", [lambda: stopped(FRA1, FRA2), lambda: silenced(running(), "abc"), named_check_stopped]
+    "state",
+    [
+        pytest.param(lambda: stopped(FRA1, FRA2), id="cannot run"),
+        pytest.param(named_check_stopped, id="named check cannot run"),
+        pytest.param(lambda: silenced(running(), "abc"), id="silent witnesses"),
+        pytest.param(lambda: fleet(sites=()), id="no witness"),
+        pytest.param(fleet, id="new service"),
+        pytest.param(lambda: voted(fleet(), results(passing=[NYC])), id="new targets"),
+        pytest.param(lambda: voted(fleet(), with_provisional_passes(results())), id="saved passes"),
+    ],
 )
 def test_every_view_says_unknown_and_the_answers_stay(state):
     world, checks, traffic = state(), CheckTable(), TrafficTable()
@@ -64,3 +74,9 @@ def test_one_witness_that_runs_the_check_is_enough():
     row = fra_row(stopped(FRA1, FRA2, sites="ab"))
     assert (describe_endpoints(row), row["health"].label) == ("2/2 healthy", "healthy")
     assert describe_endpoints(fra_row(stopped(FRA1))) == "1/2 healthy, 1 unknown"
+
+
+def test_a_target_that_has_no_check_is_not_unknown():
+    targets = [{"cluster": "fra", "address": FRA1, "check": False}, {"cluster": "fra", "address": FRA2}]
+    assert describe_endpoints(fra_row(fleet(service(targets=targets)))) == "1/2 healthy, 1 unknown"
+    assert describe_endpoints(fra_row(fleet(service(healthCheck=None)))) == "2/2 healthy"
