@@ -51,8 +51,6 @@ _STEADY_DISPERSION = 1 / 3
 """Callers below this keep a pace. Their counts differ between reports, but those errors do not add up."""
 _DECISIVE_LOG_ODDS = 6
 """Chance reaches these odds in one watch of 400, however often the managers look."""
-_LONG_BASELINE_S = 100.0
-"""A shorter baseline often misses failures that are usual but rare."""
 
 _CONFIGURED = frozenset(
     {Outcome.DENIED, Outcome.LIMITED, Outcome.REDIRECTED, Outcome.UNROUTED, Outcome.REJECTED}
@@ -433,14 +431,15 @@ def _gateway_failures(world: World, plan: RoutingPlan, change: RecentChange, cal
         for name, each in new
         if is_blamed(each) or ((each.outcome, each.status) in kinds and _is_late_by_chance(calls, each))
     ]
-    count = sum(_new_failures(calls.samples[name], each) for name, each in blamed)
+    counts = [(calls.samples[name], _new_failures(calls.samples[name], each)) for name, each in blamed]
+    count = sum(new for _, new in counts)
     # Calls that failed in another way before are no worse off.
     replaced = sum(
         -each.excess for each in calls.excesses() if each.outcome != Outcome.SLOW and each.has_fallen
     )
     rise = count - replaced
     has_replaced = rise >= MIN_CALLS and calls.have_replaced(rise)
-    has_risen = count >= max(MIN_CALLS, 2 * replaced) or has_replaced
+    has_risen = (count >= max(MIN_CALLS, 2 * replaced) and _baseline_rules_out(counts)) or has_replaced
     if not has_risen or not any(each.is_ongoing for _, each in blamed):
         return
     # A connection without a destination looks like a denied one, but the preview tells them apart.
@@ -469,8 +468,18 @@ def _is_late_by_chance(calls: _Calls, each: OutcomeCount) -> bool:
     """Return whether failures are new to all clusters, and so rare that few were due before the first."""
     samples, kind = calls.samples.values(), (each.outcome, each.status)
     usual = {(one.outcome, one.status) for sample in samples for one in sample.failures if one.usual_per_s}
-    is_new = kind not in usual and all(sample.baseline_s >= _LONG_BASELINE_S for sample in samples)
-    return is_new and each.new * each.began_s < MIN_CALLS / 2 * calls.window_s
+    return kind not in usual and each.new * each.began_s < MIN_CALLS / 2 * calls.window_s
+
+
+def _baseline_rules_out(counts: Sequence[tuple[ChangeSample, float]]) -> bool:
+    """Return whether so many failures would have shown before the change, if they were usual.
+
+    A short baseline often misses rare failures. A service that had no calls at all has no usual failures.
+    """
+    log_odds = sum(
+        new * math.log1p((sample.baseline_s or math.inf) / sample.window_s) for sample, new in counts if new
+    )
+    return log_odds >= _DECISIVE_LOG_ODDS
 
 
 def _new_failures(sample: ChangeSample, each: OutcomeCount) -> float:

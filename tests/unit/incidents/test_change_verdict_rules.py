@@ -296,10 +296,17 @@ def test_a_late_outage_in_one_cluster_does_not_add_to_rare_failures_in_another()
         assert outcome(streams.run(5, calls(5), calls(5, 503, cluster="us")), change) is not Verdict.BROKEN
 
 
-@pytest.mark.parametrize("rate", [0.05, 0.1, 0.2])
-def test_rare_usual_failures_in_two_clusters_break_no_change(rate):
+@pytest.mark.parametrize(
+    ("rate", "baseline_s"), [(0.05, 120), (0.1, 120), (0.2, 120), (0.1, 30), (0.2, 30), (0.2, 15)]
+)
+def test_rare_usual_failures_in_two_clusters_break_no_change(rate, baseline_s):
     usual = from_two_clusters(calls(1), calls(rate, 503))
-    assert Verdict.BROKEN not in verdicts_by_seed(usual, usual, baseline_s=120)
+    assert Verdict.BROKEN not in verdicts_by_seed(usual, usual, baseline_s=baseline_s)
+
+
+@pytest.mark.parametrize(("share", "expected"), [(0.05, Verdict.UNKNOWN), (0.5, Verdict.BROKEN)])
+def test_a_short_baseline_proves_only_frequent_failures_to_be_new(share, expected):
+    assert set(verdicts_by_seed([calls(4)], mix(4, share, 503), 60, baseline_s=15)) == {expected}
 
 
 def test_a_limit_that_cuts_tcp_sessions_is_critical_and_undone_within_30_s():
