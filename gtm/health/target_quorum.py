@@ -18,6 +18,7 @@ from gtm.health.combined_checks import as_provisional_pass
 from gtm.health.liveness import liveness
 from gtm.model.document import GlobalServiceSpec
 from gtm.model.document.target import ServiceTargetPart
+from gtm.model.ids import ServiceKey
 from gtm.model.override import Override
 from gtm.model.plan import Liveness
 from gtm.model.report import Gateway
@@ -236,6 +237,22 @@ class ServiceVotes:
     failed_destination_ids: Collection[str] = ()
     drain_by_address: Mapping[str, Override] = field(default_factory=dict)
 
+    @property
+    def has_failures(self) -> bool:
+        """Whether any witness has a failed result."""
+        return not all(each.healthy for vote in self.votes_by_witness.values() for each in _all_results(vote))
+
+    def fails_without_quorum(self, destination: DnsDestination) -> bool:
+        """Return whether too few sites vote, and most of the votes are confirmed failures."""
+        if not destination.healthy or not 0 < destination.voting_site_count < QUORUM_SITES:
+            return False
+        failures = [
+            not (result.healthy or result.provisional)
+            for witness, vote in self.votes_by_witness.items()
+            if witness in self.voters.voting_witnesses and (result := destination.result_of(vote))
+        ]
+        return 2 * sum(failures) > len(failures)
+
     def target_destinations(self) -> dict[str, ClusterDestinations]:
         by_cluster: dict[str, list[DnsDestination]] = {}
         weighted = {target.cluster for target in self.spec.targets or () if target.weight is not None}
@@ -404,6 +421,16 @@ class ServiceVotes:
         has_recovered = passing > 0 and passing >= failing
         stays_failed = destination.id in self.failed_destination_ids and not has_recovered
         return not (fails or stays_failed)
+
+
+def service_votes(world: World, key: ServiceKey, voters: FleetTargetVoters) -> ServiceVotes | None:
+    """Return the stored votes on a service, or None if it has no GlobalService."""
+    if (resource := world.global_services().get(key)) is None:
+        return None
+    ledger = world.service_ledgers.get(key)
+    return ServiceVotes(
+        resource.spec, voters, world.target_votes.get(key, {}), (ledger and ledger.failed) or ()
+    )
 
 
 def _all_results(votes: TargetVotes) -> Iterator[AddressVote]:

@@ -4,15 +4,14 @@
 from collections.abc import Iterator
 
 from gtm.health.overrides import ActiveOverrides, resolve_overrides
-from gtm.health.target_quorum import ServiceVotes, target_voters
 from gtm.incidents.advice import scope_flags
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.wording import abbreviate_names, describe_traffic_split
-from gtm.model.ids import ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.override import Action
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
+from gtm.routing.failing_checks import fails_health_checks
 from gtm.routing.inputs.service import overrides_by_cluster
 
 
@@ -51,24 +50,3 @@ def forced_up_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
 def _is_forced_up(overrides: ActiveOverrides) -> bool:
     """A drain or a force-down takes precedence."""
     return overrides.force_up is not None and not (overrides.drains or overrides.force_down)
-
-
-def fails_health_checks(world: World, plan: RoutingPlan, service_name: str, cluster: str) -> bool:
-    """Return whether all endpoints, all targets or all external gateways of a service fail in a cluster.
-
-    A standby counts too, because a failover would send the traffic to it.
-    """
-    counts = plan.services[service_name].clusters.get(cluster)
-    if counts is None:
-        return False
-    if counts.total and not (counts.healthy or counts.degraded):
-        return True
-    key = ServiceKey.parse(service_name)
-    resource, ledger = world.global_services().get(key), world.service_ledgers.get(key)
-    if resource is None or ledger is None or not ledger.failed:
-        return False
-    votes = ServiceVotes(resource.spec, target_voters(world), world.target_votes.get(key, {}), ledger.failed)
-    destinations = votes.target_destinations().get(cluster) or votes.gateway_destinations(
-        gateway for gateway in plan.clusters[cluster].gateways if gateway.name in counts.public_gateways
-    )
-    return bool(destinations.all) and not destinations.healthy

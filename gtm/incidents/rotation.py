@@ -14,7 +14,6 @@ from msgspec.structs import replace
 
 from gtm.health.overrides import address_drains, resolve_overrides, without_cluster_drains
 from gtm.incidents.figures import FleetTrafficSplits
-from gtm.incidents.forced_up import fails_health_checks
 from gtm.incidents.services import clusters_failing_min_validity
 from gtm.incidents.targets import failed_ingress_votes
 from gtm.incidents.wording import abbreviate_names, describe_failover, failback_command
@@ -29,6 +28,7 @@ from gtm.model.vote import AddressVote, IngressCause
 from gtm.model.world import World
 from gtm.recovery.plans.readiness.standbys import idle_standbys
 from gtm.routing.eligibility import ACCESSES, DELIBERATE_ABSENCES
+from gtm.routing.failing_checks import fails_health_checks
 from gtm.routing.inputs.service import overrides_by_cluster
 from gtm.routing.timing.overload import overloaded_peers
 from gtm.routing.timing.ramp import StepRamp

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 from gtm.health.target_quorum import (
     INGRESS_KEY_SUFFIX,
-    QUORUM_SITES,
     DnsDestination,
     ServiceVotes,
+    service_votes,
     target_voters,
 )
 from gtm.incidents.wording import abbreviate_names
@@ -19,17 +19,16 @@ from gtm.model.plan import HostResolutionState, RoutingPlan, ServicePlan
 from gtm.model.report import Exposure
 from gtm.model.vote import AddressVote
 from gtm.model.world import World
+from gtm.routing.failing_checks import unconfirmed_failures
 
 
 def target_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
     """Yield at most one incident of each kind for each service."""
-    voters, resources = target_voters(world), world.global_services()
-    for key, votes_by_witness in world.target_votes.items():
-        name = str(key)
-        if key not in resources or name not in plan.services:
+    voters = target_voters(world)
+    for key in world.target_votes:
+        name, votes = str(key), service_votes(world, key, voters)
+        if votes is None or name not in plan.services:
             continue
-        ledger = world.service_ledgers.get(key)
-        votes = ServiceVotes(resources[key].spec, voters, votes_by_witness, (ledger and ledger.failed) or ())
         if any(cluster.resolution for cluster in plan.services[name].clusters.values()):
             yield from _unresolved(name, plan.services[name], votes)
         if votes.spec.without_quorum == "hold":
@@ -114,28 +113,15 @@ def _failing_everywhere(world: World, key: ServiceKey, votes: ServiceVotes) -> I
 
 
 def _held_failover(name: str, plan: RoutingPlan, votes: ServiceVotes) -> Iterator[Incident]:
-    service, targets = plan.services[name], votes.target_destinations()
-    routes = service.client_routes()
-    failing: dict[str, list[str]] = {}
-    drains = []
-    for cluster in sorted({cluster for route in routes for cluster in route.in_rotation}):
-        planned = service.clusters[cluster]
-        destinations = targets.get(cluster) or votes.gateway_destinations(
-            gateway for gateway in plan.clusters[cluster].gateways if gateway.name in planned.public_gateways
-        )
-        answered = planned.addresses or planned.cnames
-        for destination in destinations.all:
-            address = destination.address_or_cname
-            if (not answered or address in answered) and _fails_without_quorum(destination, votes):
-                failing.setdefault(cluster, []).append(address)
-                drains.append(address if destinations.are_targets else cluster)
-    if not failing:
+    if not (failing := unconfirmed_failures(plan, name, votes)):
         return
+    service, targets = plan.services[name], votes.target_destinations()
+    drains = [each for cluster in failing for each in (failing[cluster] if cluster in targets else [cluster])]
     commands = ", ".join(
         f'`gtm drain {subject} --service {name} --reason "failed health check"`'
         for subject in dict.fromkeys(drains)
     )
-    has_traffic = any(cluster in failing for route in routes for cluster in route.weights)
+    has_traffic = any(cluster in failing for route in service.client_routes() for cluster in route.weights)
     addresses = abbreviate_names([address for addresses in failing.values() for address in addresses])
     yield Incident(
         id=f"failover-held/{name}",
@@ -149,15 +135,3 @@ def _held_failover(name: str, plan: RoutingPlan, votes: ServiceVotes) -> Iterato
         next_step=f"Run `gtm explain {name}`. If the failure is real, "
         + ("drain the address with --service, or switch over." if service.active else f"run {commands}."),
     )
-
-
-def _fails_without_quorum(destination: DnsDestination, votes: ServiceVotes) -> bool:
-    """Return whether too few sites vote, and most of the votes are confirmed failures."""
-    if not destination.healthy or not 0 < destination.voting_site_count < QUORUM_SITES:
-        return False
-    failures = [
-        not (result.healthy or result.provisional)
-        for witness, vote in votes.votes_by_witness.items()
-        if witness in votes.voters.voting_witnesses and (result := destination.result_of(vote))
-    ]
-    return 2 * sum(failures) > len(failures)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from gtm.health.fleet import view_fleet
 from gtm.health.link_checks import failed_links
 from gtm.health.rotation_status import SIDES, AccessPath
+from gtm.health.target_quorum import target_voters
 from gtm.model.document import GlobalService, Sidecar
 from gtm.model.hosts.status import HostStatuses
 from gtm.model.ids import DocumentKey, ServiceKey, SourceName
@@ -42,7 +43,7 @@ from gtm.routing.shares.site_orders import orders_by_source
 from gtm.routing.simulation.cluster_load import service_loads
 from gtm.routing.simulation.failed_links import FailedLinks, explain_failed_links
 from gtm.routing.single_active.description import describe_active
-from gtm.routing.target_status import target_statuses
+from gtm.routing.target_status import doubtful_targets, target_statuses
 
 CONSTRAINT_REASONS = (
     Reason.PANIC,
@@ -264,7 +265,12 @@ def _evidence_lines(
     )
     report = service.report_by_cluster.get(cluster_name)
     if (targets := service.targets_of(cluster_name)) is not None:
-        text = f"{targets.healthy} of {len(targets.all)} targets healthy"
+        doubtful = doubtful_targets(world, service.key, target_voters(world))
+        text = f"{targets.healthy - doubtful.count(cluster_name)} of {len(targets.all)} targets healthy"
+        if unknown := doubtful.unknown[cluster_name]:
+            text += f", {unknown} unknown"
+        if failing := doubtful.failing[cluster_name]:
+            text += f", {failing} failing without a quorum"
         lines.append(ExplanationLine(step="report", subject=cluster_name, text=text))
     elif report is None:
         lines.append(

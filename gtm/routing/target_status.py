@@ -6,7 +6,13 @@ from collections import Counter
 import msgspec
 
 from gtm.health.combined_checks import best_result, result_at
-from gtm.health.target_quorum import DnsDestination, FleetTargetVoters, ServiceVotes, target_voters
+from gtm.health.target_quorum import (
+    DnsDestination,
+    FleetTargetVoters,
+    ServiceVotes,
+    service_votes,
+    target_voters,
+)
 from gtm.model.ids import ServiceKey
 from gtm.model.persistent_map import Map
 from gtm.model.vote import AddressVote
@@ -75,6 +81,8 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The number of `checks` that must pass."""
     is_outdated: bool | msgspec.UnsetType = msgspec.UNSET
     """True if the plan counts it as healthy, but no witness has a current result of its check."""
+    fails_without_quorum: bool | msgspec.UnsetType = msgspec.UNSET
+    """True if the plan counts it as healthy only because too few sites vote to confirm its failure."""
 
     def __str__(self) -> str:
         is_host_name = self.address and self.address not in self.target
@@ -104,6 +112,18 @@ class TargetStatus(msgspec.Struct, frozen=True, kw_only=True):
         return "; ".join(facts)
 
 
+class DoubtfulTargets(msgspec.Struct, frozen=True):
+    """By cluster, the numbers of targets that the plan counts as healthy without evidence, or against it."""
+
+    unknown: Counter[str] = msgspec.field(default_factory=Counter)
+    """They have no current check result."""
+    failing: Counter[str] = msgspec.field(default_factory=Counter)
+    """They fail their check, but too few sites vote to confirm that."""
+
+    def count(self, cluster: str) -> int:
+        return self.unknown[cluster] + self.failing[cluster]
+
+
 def results_by_witness(
     world: World, service: ServiceInputs, destination: DnsDestination
 ) -> dict[str, AddressVote]:
@@ -123,6 +143,7 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
     voters, spec = target_voters(world), service.spec
     minimum = len(spec.checks) - spec.tolerated_check_failures
     current = _targets_with_current_results(world, service.key, voters)
+    votes = ServiceVotes(spec, voters, world.target_votes.get(service.key, Map()))
     return [
         TargetStatus(
             cluster=cluster,
@@ -136,29 +157,28 @@ def target_statuses(world: World, service: ServiceInputs) -> list[TargetStatus]:
             checks=_check_statuses(world, service, address, voters) or msgspec.UNSET,
             minimum_checks=minimum if spec.health_checks and address.has_health_check else msgspec.UNSET,
             is_outdated=_is_outdated(address, current) or msgspec.UNSET,
+            fails_without_quorum=votes.fails_without_quorum(address) or msgspec.UNSET,
         )
         for cluster, destinations in sorted(service.destinations_by_cluster.items())
         for address in destinations.all
     ]
 
 
-def outdated_targets(world: World, key: ServiceKey, voters: FleetTargetVoters) -> Counter[str]:
-    """Count a service's targets with `TargetStatus.is_outdated` by cluster. Views show them as unknown."""
-    resource = world.global_services().get(key)
-    if resource is None or not resource.spec.has_checks:
-        return Counter()
+def doubtful_targets(world: World, key: ServiceKey, voters: FleetTargetVoters) -> DoubtfulTargets:
+    """Count the targets of a service that views must not show as healthy."""
+    found, votes = DoubtfulTargets(), service_votes(world, key, voters)
+    if votes is None or not votes.spec.has_checks:
+        return found
     current = _targets_with_current_results(world, key, voters)
-    if all(target.key in current for target in resource.spec.targets or () if target.check):
-        return Counter()
-    ledger = world.service_ledgers.get(key)
-    failed = (ledger and ledger.failed) or ()
-    votes = ServiceVotes(resource.spec, voters, world.target_votes.get(key, Map()), failed)
-    return Counter(
-        cluster
-        for cluster, destinations in votes.target_destinations().items()
-        for address in destinations.all
-        if _is_outdated(address, current)
-    )
+    if not votes.has_failures and all(each.key in current for each in votes.spec.targets or () if each.check):
+        return found
+    for cluster, destinations in votes.target_destinations().items():
+        for address in destinations.all:
+            if _is_outdated(address, current):
+                found.unknown[cluster] += 1
+            elif votes.fails_without_quorum(address):
+                found.failing[cluster] += 1
+    return found
 
 
 def _is_outdated(destination: DnsDestination, current: set[str]) -> bool:

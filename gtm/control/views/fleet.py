@@ -37,7 +37,7 @@ from gtm.policy.multicluster.unmatched_services import unmatched_services
 from gtm.recovery.switchover.observation import observe_groups
 from gtm.routing.answered_addresses import clusters_with_kept_addresses
 from gtm.routing.inputs.service import overrides_by_cluster, service_inputs_of
-from gtm.routing.target_status import TargetStatus, outdated_targets, target_statuses
+from gtm.routing.target_status import TargetStatus, doubtful_targets, target_statuses
 from gtm.routing.timing.flap_damping import SUPPRESS_ABOVE, decayed_penalty, reuse_at
 
 ApiJsonObject = dict[str, Any]
@@ -60,11 +60,13 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
             if not report.exposure or report.hosts or report.export:
                 reports_by_cluster.setdefault(name, []).append(report)
     targets: dict[str, list[ServiceCluster]] = {}
-    outdated = Counter[str]()
+    outdated, failing = Counter[str](), Counter[str]()
     if world.target_clusters():
         voters = target_voters(world)
         for key in world.global_services():
-            outdated.update(outdated_targets(world, key, voters))
+            doubtful = doubtful_targets(world, key, voters)
+            outdated.update(doubtful.unknown)
+            failing.update(doubtful.failing)
         for service in plan.services.values():
             for name, service_cluster in service.clusters.items():
                 targets.setdefault(name, []).append(service_cluster)
@@ -77,7 +79,7 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
         verdict = plan.clusters.get(name)
         liveness = verdict.liveness if verdict else None
         reports = targets.get(name, []) if view.is_agentless else reports_by_cluster.get(name, [])
-        unknown = outdated[name] if view.is_agentless else 0
+        unknown, unconfirmed = (outdated[name], failing[name]) if view.is_agentless else (0, 0)
         rows.append(
             {
                 "name": name,
@@ -95,7 +97,7 @@ def cluster_views(world: World, plan: RoutingPlan) -> list[ApiJsonObject]:
                 "gateways_in": gateways_in.get(name, []),
                 "services": len(reports),
                 "endpoints": sum(report.total for report in reports),
-                "healthy": max(0, sum(report.healthy for report in reports) - unknown),
+                "healthy": max(0, sum(report.healthy for report in reports) - unknown - unconfirmed),
                 "unknown": unknown,
                 "passive_replicas": replicas[name],
                 "why": NO_AGENT if view.is_agentless else liveness_sentence(name, liveness),

@@ -14,7 +14,7 @@ from gtm.model.plan import ClusterVerdict, Liveness, Route, RoutingPlan, Service
 from gtm.model.reason import HEALTHY_FALLBACK_REASONS
 from gtm.model.world import World
 from gtm.policy.costs.distance import traffic_sources
-from gtm.routing.target_status import outdated_targets
+from gtm.routing.target_status import doubtful_targets
 
 SiteState = Literal["down", "out of rotation", "passive", "in rotation"]
 
@@ -32,7 +32,7 @@ class MapSite(msgspec.Struct, frozen=True, kw_only=True):
     reason: str
     """The plan's reason if no client may use the cluster, or empty."""
     healthy: EndpointCount
-    """The number of healthy endpoints, without targets that have no current check result."""
+    """The number of healthy endpoints, without targets that have no current check result or fail it."""
     total: EndpointCount
     """The number of endpoints."""
 
@@ -60,7 +60,7 @@ class ServiceMap(msgspec.Struct, frozen=True, kw_only=True):
 def service_map(world: World, plan: RoutingPlan, key: ServiceKey) -> ServiceMap:
     """Return the map of one of the plan's services."""
     service, views = plan.services[str(key)], view_fleet(world)
-    outdated = outdated_targets(world, key, target_voters(world))
+    doubtful = doubtful_targets(world, key, target_voters(world))
     positions = {origin.source: origin.coordinates for origin in traffic_sources(world, views)}
     routes = service.client_routes()
     sites = []
@@ -79,7 +79,7 @@ def service_map(world: World, plan: RoutingPlan, key: ServiceKey) -> ServiceMap:
                 coordinates=views[name].coordinates if name in views else None,
                 state=state,
                 reason=reason,
-                healthy=max(0, counts.healthy - outdated[name]),
+                healthy=max(0, counts.healthy - doubtful.count(name)),
                 total=counts.total,
             )
         )

@@ -27,7 +27,7 @@ from gtm.model.signals import Signal, latency_quantile_ms, merge_latency
 from gtm.model.world import World
 from gtm.routing.calls import failing_calls, gateways_to_restart
 from gtm.routing.inputs.demand import DemandByCluster, changed_services, demand_of, offered_load
-from gtm.routing.target_status import outdated_targets
+from gtm.routing.target_status import doubtful_targets
 
 ServiceHealthLabel = Literal["down", "impaired", "failing", "recovering", "degraded", "healthy"]
 FAILING_RATIO = 0.05
@@ -42,6 +42,7 @@ _METRICS = ("requests_per_s", "error_ratio", "p50_ms", "p99_ms", "planned_share"
 _OUTAGE_KINDS = frozenset(
     {
         "name-removed",
+        "failover-held",
         "service-errors",
         "service-missing",
         "port-closed",
@@ -87,7 +88,8 @@ class ServiceSummary(MeasuredTraffic, frozen=True, kw_only=True):
     critical incident says that clients cannot reach the service.
     `recovering`: a cluster is returning from a gray failure.
     `degraded`: a cluster is silent, is unreachable or has many unhealthy endpoints, one of its targets
-    has no current check result, or its gateways must restart before they can report failed calls."""
+    has no current check result or fails without a quorum, or its gateways must restart before they can
+    report failed calls."""
     affected: list[ClusterName]
     """The clusters that cause this health."""
     healthy: EndpointCount
@@ -309,12 +311,14 @@ class TrafficTable:
         signals = self._signals(service_name)
         silent, calls = self._silent_clusters, self._failing_calls.get(service_name, {})
         healthy, total = figures.endpoint_counts(plan, silent)
-        outdated = outdated_targets(self._world, ServiceKey.parse(service_name), self._voters)
-        healthy -= sum(count for cluster, count in outdated.items() if not silent.includes(cluster))
+        doubtful = doubtful_targets(self._world, ServiceKey.parse(service_name), self._voters)
+        healthy -= sum(doubtful.count(cluster) for cluster in plan.clusters if not silent.includes(cluster))
         used = {name: counts for name, counts in plan.clusters.items() if not is_passive(plan, name)}
         # A STALE cluster still gets traffic, so a silent agent does not make a service down.
         is_up = any(
-            counts.healthy for cluster, counts in used.items() if cluster not in silent.lost_by_quorum
+            counts.healthy > doubtful.failing[cluster]
+            for cluster, counts in used.items()
+            if cluster not in silent.lost_by_quorum
         )
         uses_gateways = not all(counts.has_targets for counts in used.values())
         causes: dict[ServiceHealthLabel, list[str]] = {
@@ -328,7 +332,7 @@ class TrafficTable:
                 for cluster, counts in used.items()
                 if silent.includes(cluster)
                 or cluster in self._unreachable_clusters
-                or cluster in outdated
+                or doubtful.count(cluster)
                 or counts.healthy < DEGRADED_BELOW * counts.total
             ),
         }

@@ -18,6 +18,7 @@ from gtm.model.reason import NO_HEALTHY_CLUSTER_REASONS, Reason
 from gtm.model.world import World
 from gtm.routing.answered_addresses import answered_families
 from gtm.routing.compute import PlanCache, replan
+from gtm.routing.failing_checks import failing_check_outcomes
 from gtm.routing.guards.wait_period import check_wait
 from gtm.routing.inputs.service import involved_clusters, reported_hosts
 from gtm.routing.simulation.failed_links import describe_failed_targets, is_cut_off
@@ -58,8 +59,8 @@ def check_override(world: World, override: Override, plan_cache: PlanCache | Non
         return errors
     world = with_drains_complete(world)
     cache = replan(plan_cache, world).plan_cache
-    before = replan(cache, settle_ledgers(world, cache)).plan
-    after = replan(cache, with_override_changes(world, (), [override], cache)).plan
+    settled, changed = settle_ledgers(world, cache), with_override_changes(world, (), [override], cache)
+    before, after = replan(cache, settled).plan, replan(cache, changed).plan
     resources = world.global_services()
     rejections: list[str] = []
     is_address = is_address_or_host_name(override.cluster)
@@ -74,7 +75,7 @@ def check_override(world: World, override: Override, plan_cache: PlanCache | Non
             rejections += _check_only_impaired_left(override, service, before, after)
             rejections += _check_endpoints_left(override, service, before, after)
             rejections += _check_minimum_clusters(resources, override, service, before, after)
-    return rejections
+    return rejections + _check_failing_checks(override, settled, before, changed, after)
 
 
 def _has_lost_all_hosts(world: World, service: str, plan: ServicePlan) -> bool:
@@ -160,6 +161,22 @@ def _check_failed_links(
         for route in after.services[service].routes
         if is_cut_off(links, route)
         and not is_cut_off(links, _matching_route(before, service, route) or route)
+    ]
+
+
+def _check_failing_checks(
+    override: Override, world: World, before: RoutingPlan, changed: World, after: RoutingPlan
+) -> list[str]:
+    """Reject a move of working traffic to a cluster that is in rotation although its checks fail."""
+    known = {(each.service, each.source) for each in failing_check_outcomes(world, before)}
+    descriptions = {
+        each.service: each.description
+        for each in failing_check_outcomes(changed, after)
+        if (each.service, each.source) not in known
+    }
+    return [
+        f"{service}: after the {override.action} of {override.cluster}, {description}"
+        for service, description in descriptions.items()
     ]
 
 

@@ -36,13 +36,6 @@ class EtcdAfterLoss:
         return not self.takeover_member
 
 
-def etcd_after_loss(
-    world: World, members: EtcdMembers, site: str, site_by_cluster: Mapping[str, str]
-) -> EtcdAfterLoss:
-    """Do the same as `etcd_without_sites` for one site."""
-    return etcd_without_sites(world, members, [site], site_by_cluster)
-
-
 def etcd_without_sites(
     world: World, members: EtcdMembers, lost_sites: Collection[str], site_by_cluster: Mapping[str, str]
 ) -> EtcdAfterLoss:

@@ -9,6 +9,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
 
 from gtm.health.fleet import view_fleet
+from gtm.health.target_quorum import target_voters
 from gtm.model.forecast_verdict import ForecastResult, ForecastVerdict
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import Liveness, RoutingPlan
@@ -18,6 +19,7 @@ from gtm.routing.inputs.demand import CLUSTER, demand_of, offered_load
 from gtm.routing.simulation.cluster_load import lost_clusters_of
 from gtm.routing.simulation.impact import LIMIT_TOLERANCE, Outlook
 from gtm.routing.simulation.plan_diff import Comparison
+from gtm.routing.target_status import doubtful_targets
 
 NEARLY_FULL = 0.9
 """The fraction of a limit above which a cluster is nearly full."""
@@ -35,11 +37,13 @@ def forecast_verdict(
     lost: Collection[str] = (),
     rejections: Sequence[str] = (),
     action: str = "change",
+    loses_quorum: bool = False,
 ) -> ForecastVerdict:
     """Return the verdict on a forecast that starts from `plan`.
 
     `world` has the demand that the forecast assumes, and `is_current` says whether it follows etcd. `lost`
     names the clusters whose loss is simulated. `rejections` are the safety checks that `action` fails.
+    `loses_quorum` says whether etcd would lose its quorum.
     """
     over_limit = {load.cluster for load in forecast.loads if load.after > load.limit * LIMIT_TOLERANCE}
     over_limit |= _over_shared_limits(forecast, world, plan, lost)
@@ -58,8 +62,16 @@ def forecast_verdict(
             yield ForecastResult.FAILING, f"{_names(over_limit)} would be over the limit"
         if silent := _silent_clusters_in_use(forecast, plan, lost):
             yield ForecastResult.UNKNOWN, f"unknown: traffic needs {_names(silent)}, whose agent is silent"
+        if unchecked := _unchecked_clusters_in_use(forecast, world, plan, lost):
+            yield (
+                ForecastResult.UNKNOWN,
+                f"unknown: traffic needs {_names(unchecked)}, whose check has no result",
+            )
         yield from _caveats(forecast, nearly_full)
-        yield _capacity(forecast, plan)
+        capacity, text = _capacity(forecast, plan)
+        if loses_quorum:
+            yield ForecastResult.CAVEAT, f"etcd would lose its quorum, but {text}"
+        yield capacity, text
 
     result, summary = next(findings())
     return ForecastVerdict(
@@ -129,6 +141,23 @@ def _silent_clusters_in_use(forecast: Comparison, plan: RoutingPlan, lost: Colle
     if stale.issubset(lost):
         return set()
     return stale.intersection(cluster for _, _, cluster, _ in _shares_after(forecast, plan, lost))
+
+
+def _unchecked_clusters_in_use(
+    forecast: Comparison, world: World, plan: RoutingPlan, lost: Collection[str]
+) -> set[str]:
+    """Return the clusters with unknown targets that would serve a service whose answers change."""
+    changed = {share.service for share in forecast.shares}
+    if isinstance(forecast, Outlook):
+        changed.update(change.service for change in forecast.addresses or ())
+    voters = target_voters(world)
+    unknown = {
+        (name, cluster)
+        for name in changed
+        for cluster in doubtful_targets(world, ServiceKey.parse(name), voters).unknown
+    }
+    shares = _shares_after(forecast, plan, lost) if unknown else ()
+    return {cluster for name, _, cluster, _ in shares if (name, cluster) in unknown}
 
 
 def _over_shared_limits(

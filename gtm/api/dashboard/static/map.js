@@ -69,7 +69,7 @@ function siteCard({ cluster, state, tone, reason, healthy, total }, clients) {
   const served = clients.filter((client) => client.targets[cluster] > 0).map(({ source, targets }) =>
     `${source === "clients:default" ? "default clients" : localityName(source)}${targets[cluster] < 100 ? ` (${targets[cluster]} %)` : ""}`);
   return h("article", { class: `ink-${tone}`, "data-key": cluster },
-    h("div", { class: "head" }, h("h2", {}, cluster), tag(TONES[state], state)),
+    h("div", { class: "head" }, h("h2", {}, cluster), tag(state === "in rotation" && total && !healthy ? "held" : TONES[state], state)),
     h("p", { class: "small" }, reason || `${healthy} of ${total} endpoints healthy`),
     served.length > MAX_LISTED ? h("details", {}, h("summary", {}, `Serves ${served.length} client localities`), h("p", { class: "quiet small" }, served.join(", ")))
       : h("p", { class: "quiet small" }, `Serves ${served.join(", ") || "no clients"}`));

@@ -129,9 +129,10 @@ function health({ reports, plan, standing, targets = [] }, status) {
   return table("Endpoints, gateways and flap penalties by cluster", ["Cluster", "Endpoints", "Gateways in rotation", "Flapping", "Failing endpoints"], names.map((name) => {
     const clusterPlan = plan.clusters[name] ?? { healthy: 0, total: 0, ingress_gateways: [], public_gateways: [] };
     const unknown = targets.filter((target) => target.cluster === name && target.is_outdated).length;
-    const tone = plan.active && plan.active.cluster !== name ? "idle" : !clusterPlan.healthy ? "bad" : unknown || clusterPlan.healthy < clusterPlan.total ? "held" : "good";
+    const healthy = clusterPlan.healthy - targets.filter((target) => target.cluster === name && (target.is_outdated || target.fails_without_quorum)).length;
+    const tone = plan.active && plan.active.cluster !== name ? "idle" : !healthy && !unknown ? "bad" : healthy < clusterPlan.total ? "held" : "good";
     const cluster = status.clusters.find((candidate) => candidate.name === name) ?? {};
-    const endpoints = `${clusterPlan.healthy - unknown} of ${clusterPlan.total}${unknown ? `, ${unknown} unknown` : ""}`;
+    const endpoints = `${healthy} of ${clusterPlan.total}${unknown ? `, ${unknown} unknown` : ""}`;
     const facts = standing.filter((row) => row.cluster === name && (row.penalty || row.out_s !== null));
     const failing = reports[name]?.failing ?? [];
     const checks = targets.filter((target) => target.cluster === name).flatMap((target) => target.votes.filter((vote) => !vote.healthy).map((vote) => h("div", { class: "small" }, `${target.address || target.target}: ${vote.reason} (${vote.witness})`)));

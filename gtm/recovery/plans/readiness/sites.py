@@ -207,7 +207,14 @@ def forecast_loss(
     )
     outlook = with_bound_services(outlook, routing, lost, drained)
     verdict = forecast_verdict(
-        outlook, world, routing, is_current=is_current, lost=lost, rejections=rejections, action="drain"
+        outlook,
+        world,
+        routing,
+        is_current=is_current,
+        lost=lost,
+        rejections=rejections,
+        action="drain",
+        loses_quorum=loss.verdict.etcd.keeps_quorum is False,
     )
     return replace(outlook, verdict=verdict), verdict
 

@@ -13,6 +13,7 @@ from gtm.control.views.traffic import TrafficTable
 from gtm.health.target_quorum import with_provisional_passes
 from gtm.model.vote import CheckVotes
 from gtm.routing.compute import compute_plan
+from gtm.routing.explain import explain_service
 from tests.support.targets import FRA1, FRA2, NYC, WEB, answers, fleet, results, service, silenced, voted
 
 NAMED = [{"name": "app", "protocol": "HTTPS"}, {"name": "port", "protocol": "TCP", "port": 443}]
@@ -80,3 +81,25 @@ def test_a_target_that_has_no_check_is_not_unknown():
     targets = [{"cluster": "fra", "address": FRA1, "check": False}, {"cluster": "fra", "address": FRA2}]
     assert describe_endpoints(fra_row(fleet(service(targets=targets)))) == "1/2 healthy, 1 unknown"
     assert describe_endpoints(fra_row(fleet(service(healthCheck=None)))) == "2/2 healthy"
+
+
+def test_a_target_whose_failure_has_no_quorum_is_not_healthy():
+    held = fleet(service({"order": ["fra", "nyc"], "withoutQuorum": "hold"}), sites="a")
+    world, traffic = voted(held, results(FRA1, FRA2), "a"), TrafficTable()
+    plan, row = compute_plan(world)[0], fra_row(world)
+    assert answers(world) == answers(running())
+    assert (describe_endpoints(row), row["health"].level) == ("0/2 healthy", "critical")
+    traffic.update(0.0, world, plan)
+    assert (traffic.services()[0].health, traffic.services()[0].affected) == ("degraded", ["fra"])
+    assert next(site for site in service_map(world, plan, WEB).sites if site.cluster == "fra").healthy == 0
+    assert report_of_fra(world) == "0 of 2 targets healthy, 2 failing without a quorum"
+
+
+def report_of_fra(world):
+    lines = explain_service(world, compute_plan(world)[0], WEB)
+    return next(line.text for line in lines if (line.step, line.subject) == ("report", "fra"))
+
+
+def test_explain_counts_as_the_views_do():
+    assert report_of_fra(running()) == "2 of 2 targets healthy"
+    assert report_of_fra(stopped(FRA1)) == "1 of 2 targets healthy, 1 unknown"
