@@ -3,10 +3,13 @@
 
 from collections.abc import Awaitable, Mapping, Sequence
 
+from msgspec.structs import replace
+
 from gtm.control.manager_protocol import Manager
 from gtm.control.peer_protocol import peers_of
 from gtm.control.writes.transactions import Actor, new_override_id
 from gtm.model.errors import NotSaved
+from gtm.model.forecast_verdict import ForecastResult, ForecastVerdict
 from gtm.model.forwarded_changes import OverrideSelector, PeerOutcome
 from gtm.model.override import Override
 
@@ -21,6 +24,16 @@ async def dry_run_on_peers(
     peers = peers_of(manager)
     by_id = {new_override_id(override): override for override in added}
     return {"peers": await peers.change_overrides(None, by_id, removed_ids, selectors)} if peers else {}
+
+
+def with_missed_peers(verdict: ForecastVerdict, outcomes: Sequence[PeerOutcome]) -> ForecastVerdict:
+    """Return this node's verdict, which is at best a caveat if a peer would not make the change."""
+    if not (missed := [f"peer {outcome.peer}" for outcome in outcomes if outcome.error]):
+        return verdict
+    if verdict.result not in (ForecastResult.OK, ForecastResult.CAPACITY_UNKNOWN):
+        return verdict
+    summary = f"the change would miss {' and '.join(missed)}; on this node, {verdict.summary}"
+    return replace(verdict, result=ForecastResult.CAVEAT, summary=summary)
 
 
 async def write_and_forward(

@@ -15,7 +15,7 @@ import msgspec
 from aiohttp import web
 
 from gtm.api.auth.middleware import caller_of
-from gtm.api.handlers._forwarding import dry_run_on_peers, write_and_forward
+from gtm.api.handlers._forwarding import dry_run_on_peers, with_missed_peers, write_and_forward
 from gtm.api.handlers._intent import ChangeIntent
 from gtm.api.handlers._preview import PreviewResponse
 from gtm.api.handlers.fleet import documents_response, lock_errors_of
@@ -41,7 +41,7 @@ from gtm.health.fleet import view_fleet
 from gtm.health.overrides import is_unexpired
 from gtm.model.document import KINDS, Document
 from gtm.model.errors import ConfigError
-from gtm.model.forwarded_changes import OverrideSelector
+from gtm.model.forwarded_changes import OverrideSelector, PeerOutcome
 from gtm.model.ids import DocumentKey, FractionOfOne, OverrideId, ServiceName, Side
 from gtm.model.override import DRILL_PREFIX, TAKEOVER_PREFIX, Action, Override, is_address_or_host_name
 from gtm.model.syntax.target_address import canonical_ip_or_host_name
@@ -325,8 +325,8 @@ class ChangeHandlers:
         if actor is None:
             if (lock_errors := await lock_errors_of(self._manager)) is None:
                 return _not_submitted()
-            result = await _dry_run_here(self._manager, removed, (), lock_errors)
             peers = await dry_run_on_peers(self._manager, (), ids, selectors)
+            result = await _dry_run_here(self._manager, removed, (), lock_errors, peers.get("peers", ()))
         else:
             result, store = {"removed": removed}, self._manager.store
             write = transactions.remove_overrides(store, world, removed, actor) if removed else None
@@ -561,8 +561,9 @@ async def dry_run_overrides(
     """
     if (lock_errors := await lock_errors_of(manager)) is None:
         return _not_submitted()
-    result = await _dry_run_here(manager, removed_ids, new_overrides, lock_errors)
-    return json_response({**result, **await dry_run_on_peers(manager, new_overrides, (), selectors)})
+    peers = await dry_run_on_peers(manager, new_overrides, (), selectors)
+    result = await _dry_run_here(manager, removed_ids, new_overrides, lock_errors, peers.get("peers", ()))
+    return json_response({**result, **peers})
 
 
 def _not_submitted() -> web.Response:
@@ -575,6 +576,7 @@ async def _dry_run_here(
     removed_ids: Sequence[str],
     new_overrides: Sequence[Override],
     lock_errors: Sequence[str],
+    peer_outcomes: Sequence[PeerOutcome],
 ) -> dict[str, object]:
     world, plan = manager.world, manager.plan
     failed_checks, outlook = await asyncio.to_thread(
@@ -592,6 +594,7 @@ async def _dry_run_here(
         rejections=rejections,
         action="drain" if is_drain else "change",
     )
+    verdict = with_missed_peers(verdict, peer_outcomes)
     return {"refused": rejections, "forecast": msgspec.structs.replace(outlook, verdict=verdict)}
 
 

@@ -3,7 +3,7 @@
 
 import { h, prose } from "/dashboard/dom.js";
 import { impact, outcome, verdict } from "/dashboard/whatif.js";
-import { duration, few, standing, tag } from "/dashboard/words.js";
+import { duration, few, peerErrors, standing, tag } from "/dashboard/words.js";
 
 const EXPIRIES = { 900: "15 minutes", 3600: "1 hour", 14400: "4 hours", 86400: "24 hours", "": "Never" };
 const expiryOf = (choice) => choice.expiry ?? "3600";
@@ -89,6 +89,7 @@ function change(name, page) {
     h("div", { class: "rows" },
       existing.length > 0 && few([...drains, ...existing.filter((drain) => !isClusterWide(drain))].map(drainText), "drains"),
       h("h2", {}, `Forecast: if ${name} is ${verb.toLowerCase()}ed`), verdict(preview.forecast.verdict, page),
+      peerErrors(preview).map((text) => h("p", { class: "alarm", role: "alert" }, prose(`In the dry run, ${text}. That peer may keep its current DNS answers.`))),
       impact(preview.forecast.impact), outcome(preview.forecast, preview.forecast.verdict),
       !drains.length && adviceText(kept.advice)),
     h("form", { class: "choices", "data-key": key, onsubmit: submit },

@@ -78,8 +78,9 @@ export const standing = ({ health }) => ({ tone: LEVELS[health.level], word: hea
 const COLOURS = ["c0", "c3", "c1", "c7", "c6", "c4", "c2", "c5"];
 export const colour = (clusters, name) => COLOURS[Math.max(0, clusters.indexOf(name)) % COLOURS.length];
 
-export const missedPeers = (response) => (response?.peers ?? []).filter(({ error }) => error)
-  .map(({ peer, error }) => `This node made the change, but peer ${peer} ${error}. Repeat the change with the CLI once the peer is back.`).join(" ");
+export const peerErrors = (response) => (response?.peers ?? []).filter(({ error }) => error).map(({ peer, error }) => `peer ${peer} ${error}`);
+export const missedPeers = (response) => peerErrors(response)
+  .map((text) => `This node made the change, but ${text}. Nothing is queued, so fix the cause and repeat the change with the CLI.`).join(" ");
 
 // All `gtm up` nodes have the same `name` by default.
 export const nodeName = (status) => status.nodes?.[0]?.name ?? status.name;
