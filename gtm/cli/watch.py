@@ -8,7 +8,7 @@ Terminals that are too narrow for a table use the same line format.
 import asyncio
 import sys
 import time
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
@@ -42,13 +42,12 @@ Row = dict[str, Any]
 
 async def watch[Value](
     client: ApiClient,
-    api_path: str,
+    fetch: Callable[[], Awaitable[Value]],
     print_table: Callable[[Value, Console], None],
     to_lines: Callable[[Value], dict[str, str]],
     output: Output,
-    filter_response: Callable[[Value], Value] = lambda value: value,
 ) -> None:
-    """Print the response of a path on every change. `to_lines` turns a response into one line per named item.
+    """Print the result of `fetch` on every change. `to_lines` turns it into one line per named item.
 
     Runs until Ctrl-C or until the reader closes the pipe. It keeps running while the managers are
     unreachable.
@@ -62,7 +61,7 @@ async def watch[Value](
             changed.clear()
             text = ""
             try:
-                value = filter_response(await client.get(api_path))
+                value = await fetch()
                 text = _frame(value, print_table, to_lines(value), previous_lines, output)
                 previous_lines = to_lines(value)
                 last_error = ""
@@ -256,6 +255,15 @@ def _describe_witness(witness: Row) -> list[str]:
     ]
 
 
+def service_note(row: Row) -> str:
+    """Return why a source's traffic may not follow its row, or ''."""
+    if row.get("stale"):
+        return "last known; etcd is unreachable"
+    cluster = row["source"].removeprefix("cluster:")
+    notes = {"LOST": f"planned only; {cluster} is LOST", "STALE": "planned only; its agent is silent"}
+    return notes.get(row.get("source_liveness", ""), "")
+
+
 def service_lines(rows: list[Row]) -> dict[str, str]:
     """Return one line per service and source."""
     return {
@@ -263,5 +271,6 @@ def service_lines(rows: list[Row]) -> dict[str, str]:
             [f"{name}:{weight}" for name, weight in row["targets"].items()] or ["nothing"]
         )
         + (f" then {' '.join(row['fallbacks'])}" if row["fallbacks"] else "")
+        + (f" ({note})" if (note := service_note(row)) else "")
         for row in rows
     }

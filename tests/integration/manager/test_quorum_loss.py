@@ -19,6 +19,7 @@ from gtm.store.etcd.store import EtcdClientConfig, EtcdStore
 from gtm.store.protocol import Put
 from tests.integration.manager.stage import running, stage_in
 from tests.support.checked_servers import OK
+from tests.support.command import Command
 from tests.support.etcd import EtcdCluster
 from tests.support.ports import free_port
 from tests.support.stream_server import StreamServer
@@ -104,6 +105,9 @@ async def test_a_survivor_reports_the_lost_site_and_the_way_out(tmp_path):
                 assert "unknown" in printed(_print_witnesses, witnesses)
                 assert all("unknown" in line for line in witness_lines(witnesses).values())
             assert "etcd is unreachable" in (await stage.ask(node, "services/shop/web/explain"))[0]["text"]
+            gtm = Command(tmp_path, GTM_API=node.api, GTM_IDENTITY=str(stage.pki.operator().directory))
+            assert "etcd is unreachable" in (await gtm("services")).out
+            assert all(row["stale"] for row in (await gtm("services", "-o", "json")).json())
             async with stage.client(node) as client:
                 with pytest.raises(StoreUnavailable, match="`gtm takeover us`"):
                     await client.post("overrides", {"cluster": "eu", "action": "force-down", "reason": "x"})

@@ -2,13 +2,14 @@
 """The output of `--watch` to a pipe, and the table layout on a narrow terminal."""
 
 import io
+from types import SimpleNamespace
 from typing import Any
 
 import msgspec
 import pytest
 from rich.console import Console
 
-from gtm.cli.commands.inspect.status import _print_services, _print_status, _print_witnesses
+from gtm.cli.commands.inspect.status import _fetch_services, _print_services, _print_status, _print_witnesses
 from gtm.cli.watch import changed_lines, cluster_lines, service_lines, status_lines
 from gtm.control.views import fleet
 from gtm.model.incident import Incident, IncidentSeverity
@@ -70,3 +71,30 @@ def test_no_word_is_folded_in_a_narrow_terminal(status: dict[str, Any], columns:
     assert max(len(line.rstrip()) for line in text.splitlines()) <= columns
     for word in ("active", "healthy", "SYNCED", "shop/web", "silent"):
         assert word in text
+
+
+@pytest.mark.parametrize("columns", [40, 160])
+@pytest.mark.parametrize(
+    ("changes", "note", "marked"),
+    [
+        ({}, "", set()),
+        ({"liveness": "LOST"}, "eu is LOST", {"cluster:eu"}),
+        ({"liveness": "STALE"}, "its agent is silent", {"cluster:eu"}),
+        ({"stale": True}, "etcd is unreachable", {"cluster:eu", "cluster:us", "clients:default"}),
+    ],
+)
+async def test_services_mark_old_data_and_sources_that_may_not_follow_the_plan(
+    status, columns, changes, note, marked
+):
+    eu, us = status["clusters"]
+
+    async def get(path):
+        return {**status, "clusters": [eu | changes, us]}[path]
+
+    rows = await _fetch_services(SimpleNamespace(get=get), "")
+    lines = service_lines(rows)
+    assert {name.split()[-1] for name, text in lines.items() if text.endswith(")")} == marked
+    assert note in " ".join(lines.values())
+    console = Console(file=io.StringIO(), width=columns)
+    _print_services(rows, console)
+    assert note in " ".join(console.file.getvalue().split())

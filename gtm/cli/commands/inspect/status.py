@@ -2,6 +2,7 @@
 """`gtm status|clusters|services|witnesses`: tables of the state that a manager reports."""
 
 import time
+from functools import partial
 
 import typer
 from rich.console import Console
@@ -35,10 +36,12 @@ from gtm.cli.watch import (
     is_cluster_report_stale,
     print_lines,
     service_lines,
+    service_note,
     status_lines,
     witness_lines,
 )
 from gtm.model.syntax.humanize import humanize_duration
+lazy from gtm.api.client import ApiClient
 lazy from gtm.control.diagnostics.etcd_space import describe_size
 
 _COLOURS = {"FRESH": "green", "STALE": "yellow", "LOST": "red"}
@@ -61,7 +64,7 @@ async def status(access: ApiAccess, watch: WatchOption = False, output: OutputOp
     """
     async with access.connect() as client:
         if watch:
-            await cli_watch.watch(client, "status", _print_status, status_lines, output)
+            await cli_watch.watch(client, partial(client.get, "status"), _print_status, status_lines, output)
         fleet_status = await client.get("status")
     show(fleet_status, output, lambda console: _print_status(fleet_status, console))
     if fleet_status["alarms"]:
@@ -262,7 +265,9 @@ async def clusters(
     """
     async with access.connect() as client:
         if watch:
-            await cli_watch.watch(client, "clusters", _print_clusters, cluster_lines, output)
+            await cli_watch.watch(
+                client, partial(client.get, "clusters"), _print_clusters, cluster_lines, output
+            )
         rows = await client.get("clusters")
     show(rows, output, lambda console: _print_clusters(rows, console))
 
@@ -281,7 +286,9 @@ async def witnesses(
     """
     async with access.connect() as client:
         if watch:
-            await cli_watch.watch(client, "witnesses", _print_witnesses, witness_lines, output)
+            await cli_watch.watch(
+                client, partial(client.get, "witnesses"), _print_witnesses, witness_lines, output
+            )
         rows = await client.get("witnesses")
     show(rows, output, lambda console: _print_witnesses(rows, console))
 
@@ -326,15 +333,28 @@ async def services(
 
     gtm services --watch
     """
-
-    def select(rows: list[Row]) -> list[Row]:
-        return [row for row in rows if namespace in ("", row["service"].partition("/")[0])]
-
     async with access.connect() as client:
+        fetch = partial(_fetch_services, client, namespace)
         if watch:
-            await cli_watch.watch(client, "services", _print_services, _service_lines, output, select)
-        rows = select(await client.get("services"))
+            await cli_watch.watch(client, fetch, _print_services, _service_lines, output)
+        rows = await fetch()
     show(rows, output, lambda console: _print_services(rows, console))
+
+
+async def _fetch_services(client: ApiClient, namespace: str) -> list[Row]:
+    """Return the rows, with `stale` during an etcd outage and `source_liveness` if the source is silent."""
+    rows, cluster_rows = await client.get("services"), await client.get("clusters")
+    stale = {"stale": True} if any(row.get("stale") for row in cluster_rows) else {}
+    silent = {
+        f"cluster:{row['name']}": {"source_liveness": row["liveness"]}
+        for row in cluster_rows
+        if describe_agent(row) in ("STALE", "LOST")
+    }
+    return [
+        row | stale | silent.get(row["source"], {})
+        for row in rows
+        if namespace in ("", row["service"].partition("/")[0])
+    ]
 
 
 def _merge_areas(rows: list[Row]) -> list[Row]:
@@ -349,9 +369,11 @@ def _print_services(rows: list[Row], console: Console) -> None:
     if console.width < NARROW_COLUMNS:
         print_lines(console, _service_lines(rows))
         return
-    table = make_table("service", "source", "shares", "fallbacks", "ttl")
+    note_column = ["note"] if any(map(service_note, rows)) else []
+    table = make_table("service", "source", "shares", "fallbacks", "ttl", *note_column)
     for row in _merge_areas(rows):
         shares = " ".join(f"{name}:{weight}" for name, weight in row["targets"].items())
         fallbacks = " ".join(row["fallbacks"]) or "-"
-        table.add_row(row["service"], row["source"], shares or "-", fallbacks, f"{row['ttl_s']} s")
+        note = [service_note(row) or "-"] if note_column else []
+        table.add_row(row["service"], row["source"], shares or "-", fallbacks, f"{row['ttl_s']} s", *note)
     console.print(table)
