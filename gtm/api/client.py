@@ -7,6 +7,7 @@ that got 429 changed nothing, and is retried after its `Retry-After`.
 """
 
 import io
+import os
 import ssl
 import uuid
 from collections import deque
@@ -183,7 +184,7 @@ class ApiClient:
         """
         assert self._session is not None
         timeout = aiohttp.ClientTimeout(total=None, sock_connect=self.connect_s, sock_read=_EVENT_TIMEOUT_S)
-        reasons = []
+        errors: dict[str, Exception] = {}
         for address in self._addresses:
             url = f"{self.scheme}://{address}/api/v1/events"
             has_yielded = False
@@ -202,11 +203,11 @@ class ApiClient:
                             is_named_event and line != b"\n"
                         )
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
-                reasons.append(f"{address}: {_describe_connection_error(error)}")
+                errors[address] = error
                 self._try_last(address)
             if has_yielded:
                 return
-        raise ApiUnreachable("no manager is reachable: " + "; ".join(reasons))
+        raise self._unreachable(errors)
 
     async def forward(
         self, method: str, target: str, body: bytes, headers: Mapping[str, str]
@@ -265,7 +266,7 @@ class ApiClient:
         on_lines: Callable[[int], None] = lambda _lines: None,
     ) -> Any:
         assert self._session is not None
-        reasons: dict[str, str] = {}
+        errors: dict[str, Exception] = {}
         unavailable: StoreUnavailable | None = None
         is_read = method == "GET" or (isinstance(body, dict) and body.get("dry_run") is True)
         attempts = deque((address, False) for address in self._addresses)
@@ -289,15 +290,29 @@ class ApiClient:
                     raise
                 unavailable = unavailable or error
             except (aiohttp.ClientError, TimeoutError, OSError) as error:
-                reasons[address] = f"{address}: {_describe_connection_error(error)}"
+                errors[address] = error
                 self._try_last(address)
                 if method != "GET" and not isinstance(error, _NEVER_CONNECTED):
                     if _tls_error(error) is None:  # TLS 1.3 rejects a certificate after the handshake
-                        raise ResponseLost(f"lost contact with the manager at {reasons[address]}") from error
+                        reason = _describe_connection_error(error)
+                        raise ResponseLost(f"lost contact with the manager at {address}: {reason}") from error
                     break
                 if isinstance(error, aiohttp.ConnectionTimeoutError) and not is_second_attempt:
                     attempts.append((address, True))
-        raise unavailable or ApiUnreachable("no manager is reachable: " + "; ".join(reasons.values()))
+        raise unavailable or self._unreachable(errors)
+
+    def _unreachable(self, errors: Mapping[str, Exception]) -> ApiUnreachable:
+        """Describe each address's error, and the next step. A TLS error already names its own fix."""
+        reasons = (f"{address}: {_describe_connection_error(error)}" for address, error in errors.items())
+        message = "no manager is reachable: " + "; ".join(reasons)
+        if all(map(_tls_error, errors.values())):
+            return ApiUnreachable(message)
+        if self.scheme == "http":
+            return ApiUnreachable(f"{message}. Check that `gtm up` is running")
+        return ApiUnreachable(
+            f"{message}. Check the address and the network, start a manager, or pass a DNS node's address in "
+            "--api. To move traffic without either, use --break-glass (docs/operations/drain.md)"
+        )
 
     def _try_last(self, failed_address: str) -> None:
         """Move a manager to the end, so that a frozen one delays only one of a command's requests."""
@@ -392,6 +407,8 @@ def _describe_connection_error(error: BaseException) -> str:
         return "timed out while connecting; the request was not sent"
     if isinstance(error, TimeoutError):
         return "timed out waiting for the response"
+    if isinstance(error, aiohttp.ClientConnectorError) and error.errno and error.errno > 0:
+        return os.strerror(error.errno)  # asyncio's own text is only "Connect call failed"
     os_error = next(
         (cause for cause in _causes(error) if isinstance(cause, OSError) and cause.strerror), None
     )

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """The dashboard never shows old data as current, and no state outlives its view."""
 
+import json
 import re
 from pathlib import Path
 
@@ -75,6 +76,24 @@ async def test_the_notice_names_the_site_and_puts_other_sites_first(screen):
     )
     assert "what m1 at site eu knew" in text
     assert text.endswith("open the dashboard of m2 at site us or dns-1 at site eu.")
+
+
+async def test_the_notice_puts_lost_sites_and_silent_processes_last(screen):
+    sites = {"m1": "us", "dns-1": "fra", "dns-2": "sa", "dns-3": "us", "dns-4": "ap", "eu": "fra"}
+    witnesses = [{"name": name, "site": site, "silent": name == "dns-2"} for name, site in sites.items()]
+    fleet_status = {"name": "m1", "witnesses": witnesses, "clusters": [{"name": "eu", "liveness": "LOST"}]}
+    nodes = [{"name": "a"}, {"name": "b", "error": "refused the connection"}, {"name": "c", "error": ""}]
+    await screen.show("gateways")
+    for status, order in (
+        (fleet_status, "dns-4 at site ap or dns-3 at site us or dns-1 at site fra or dns-2 at site sa"),
+        ({"standalone": True, "nodes": nodes}, "c or b"),
+    ):
+        text = await screen.browser.run(
+            "import('/dashboard/freshness.js').then(({ notices }) => "
+            f"notices({{ status: {json.dumps(status)} }}, {{}}, "
+            "{ isOffline: true, dataAt: 0 }).textContent)"
+        )
+        assert text.endswith(f"the dashboard of {order}.")
 
 
 async def test_a_tab_that_slept_is_grey_until_new_data_arrives(screen):

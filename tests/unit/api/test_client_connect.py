@@ -12,6 +12,7 @@ from gtm.api.client import ApiClient, ApiUnreachable, _describe_connection_error
 from gtm.identity.mtls.ssl_context import server_ssl_context
 from gtm.model.errors import StoreUnavailable
 from tests.support.pki import make_pki
+from tests.support.ports import free_port
 
 
 @pytest.fixture
@@ -104,3 +105,21 @@ async def test_the_next_manager_gets_a_request_after_a_503_only_if_nothing_chang
 
 def test_an_error_without_a_message_is_described_by_its_type() -> None:
     assert _describe_connection_error(ConnectionResetError()) == "ConnectionResetError"
+
+
+@pytest.mark.parametrize(
+    ("has_identity", "advice"), [(True, "start a manager"), (False, "`gtm up` is running")]
+)
+async def test_a_failed_connection_names_the_next_step(pki, has_identity, advice):
+    address = f"127.0.0.1:{free_port()}"
+    async with ApiClient([address], pki.operator().directory if has_identity else None) as client:
+        for request in (client.get("status"), anext(client.events())):
+            with pytest.raises(ApiUnreachable, match=f"{address}: Connection refused.*{advice}"):
+                await request
+
+
+async def test_a_manager_with_a_foreign_certificate_is_not_reported_as_down(pki, tmp_path):
+    stranger = make_pki(tmp_path / "other", []).operator().directory
+    async with manager(pki, silent_connections=0) as (address, _), ApiClient([address], stranger) as client:
+        with pytest.raises(ApiUnreachable, match=r"check the address and the trust bundle$"):
+            await client.get("status")

@@ -32,11 +32,15 @@ const ownWitness = (status) => status.witnesses.find((witness) => witness.name =
 export const serverName = (status) => (status.standalone ? nodeName(status) : located(ownWitness(status) ?? status));
 
 // Each `gtm up` node, manager and DNS node serves a dashboard. An agent's witness has its cluster's name, and serves none.
+// Those that were already down come last, after those that share this server's site.
 function alternatives(status) {
-  if (status.standalone) return (status.nodes ?? []).slice(1).map(({ name }) => name);
+  if (status.standalone) return (status.nodes ?? []).slice(1).sort((a, b) => Boolean(a.error) - Boolean(b.error)).map(({ name }) => name);
+  const siteOf = (name) => status.witnesses.find((witness) => witness.name === name)?.site ?? name;
+  const lostSites = status.clusters.filter(({ liveness }) => liveness === "LOST").map(({ name }) => siteOf(name));
   const ownSite = ownWitness(status)?.site;
+  const rank = ({ site, silent }) => (silent || lostSites.includes(site) ? 2 : Number(site === ownSite));
   return status.witnesses.filter(({ name }) => name !== status.name && !status.clusters.some((cluster) => cluster.name === name))
-    .sort((a, b) => (a.site === ownSite) - (b.site === ownSite)).map(located);
+    .sort((a, b) => rank(a) - rank(b)).map(located);
 }
 
 function elsewhere(status) {
