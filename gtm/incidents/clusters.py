@@ -74,7 +74,8 @@ def _cluster_lost_incident(
         clusters=(cluster,),
         effect=f"{cluster} is out of rotation until its agent reports again.",
         reaction=describe_failover(split, services, cluster),
-        next_step=f"Restore {cluster}. `gtm witnesses` shows what the witnesses cannot reach.",
+        next_step=f"Follow docs/recovery/lost-site.md to check the failover and bring {cluster} back. "
+        "`gtm witnesses` shows what the witnesses cannot reach.",
     )
 
 

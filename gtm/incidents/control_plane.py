@@ -241,7 +241,7 @@ def _heartbeat_problems(
         )
     if heartbeat.check_error:
         summary = f"witness {process_name} cannot check {heartbeat.check_error}"
-        next_step = "Check its `checks` settings and its resolver."
+        next_step = _check_error_advice(heartbeat.check_error)
         yield _HeartbeatProblem(
             "check-error", process_name, summary, "It would not see that target fail.", next_step
         )
@@ -257,6 +257,16 @@ def _heartbeat_problems(
             server,
         )
     yield from _task_problems(process_name, heartbeat)
+
+
+def _check_error_advice(check_error: str) -> str:
+    """A heartbeat has only the error's text, so the text decides."""
+    if ": secret file " in check_error or ": client certificate " in check_error:
+        return (
+            "Put a valid, readable file of that name into its secrets directory. "
+            "`--secrets-dir` sets that directory for gtm up, and `checks.secrets_dir` for other processes."
+        )
+    return "Check its `checks` settings and its resolver."
 
 
 def _task_problems(process_name: str, heartbeat: WitnessHeartbeat) -> Iterator[_HeartbeatProblem]:

@@ -150,6 +150,7 @@ def test_a_lost_cluster_is_one_incident_and_its_numbers_are_old():
     fleet.run(50)
     (incident,) = settled(with_copies(fleet.world, 50))
     assert (incident.id, incident.severity, len(incident.services)) == ("cluster-lost/eu", "critical", 51)
+    assert "docs/recovery/lost-site.md" in incident.next_step
     rows = cluster_views(fleet.world, fleet.plan)
     assert (rows[0]["data_age_s"] > 0, rows[1]["data_age_s"]) == (True, None)
     assert "LOST 0/2 in rotation was 4/4, " in printed(_print_clusters, rows)
@@ -449,3 +450,20 @@ def test_the_shares_in_a_sentence_total_100():
     world = worlds.world(Routing())
     text = describe_traffic_split(Thirds(world, compute_plan(world)[0]), ["shop/web"])
     assert sum(int(word) for word in text.split() if word.isdigit()) == 100
+
+
+@pytest.mark.parametrize(
+    ("cause", "advice"),
+    [
+        ("secret file shop/token: No such file or directory", "`--secrets-dir`"),
+        ("check db: secret file shop/token: checks.secrets_dir is not set", "`--secrets-dir`"),
+        ("client certificate shop/tls.crt has expired or is not valid yet", "`--secrets-dir`"),
+        ("address is outside checks.allowed_networks", "`checks` settings"),
+    ],
+)
+def test_the_advice_for_a_check_that_cannot_run_fits_its_cause(cause, advice):
+    world = scripted().world
+    beat = replace(world.heartbeats["us"], check_error=f"192.0.2.1 of shop/web: {cause}")
+    incidents = settled(world.evolve(heartbeats=world.heartbeats.set("us", beat)))
+    (incident,) = (incident for incident in incidents if incident.kind == "check-error")
+    assert advice in incident.next_step
