@@ -11,9 +11,9 @@ from gtm.model.ids import ClusterName, Sentence
 class ForecastResult(StrEnum):
     """`ok`: all traffic is served within the limits. `capacity-unknown`: every service stays available, but
     its capacity or demand is unknown. `caveat`: a cluster is nearly full, a recovery plan must be run, a
-    bound service does not move, or etcd loses its quorum. `failing`: traffic is not served, or a limit is
-    exceeded. `rejected`: a safety check rejects the change. `unknown`: the state is out of date, or a target
-    has no check result."""
+    bound service does not move, etcd loses its quorum, or a peer misses the change. `failing`: traffic is not
+    served, or a limit is exceeded. `rejected`: a safety check rejects the change. `unknown`: the state is out
+    of date, or a target has no check result."""
 
     OK = "ok"
     CAPACITY_UNKNOWN = "capacity-unknown"
