@@ -41,7 +41,7 @@ def readiness_middleware(manager: Manager) -> Middleware:
     async def require_state(request: web.Request, handler: Handler) -> web.StreamResponse:
         route = declared_route(request)
         if route is None or not route.needs_state:
-            return await handler(request)
+            return await _handle(manager, request, handler)
         if not (manager.ready or await _becomes_ready(manager)):
             return _not_ready_response(manager, f"{manager.name} has not loaded any state yet")
         if CURRENT_STATE_HEADER in request.headers or await _is_change(request, route):
@@ -50,9 +50,19 @@ def readiness_middleware(manager: Manager) -> Middleware:
             await wait_for_state(manager, lambda _world: not is_plan_time_stopped(manager), _TICK_WAIT_S)
         elif manager.connected:
             await _catch_up(manager, _READ_WAIT_S)
-        return await handler(request)
+        return await _handle(manager, request, handler)
 
     return require_state
+
+
+async def _handle(manager: Manager, request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Add the advice for an etcd outage to the error of a read."""
+    try:
+        return await handler(request)
+    except StoreUnavailable as error:
+        if request.method != "GET":
+            raise
+        raise StoreUnavailable(f"{error}{_outage_advice(manager)}") from error
 
 
 async def _catch_up(manager: Manager, timeout_s: float) -> str:
@@ -81,13 +91,16 @@ async def _is_change(request: web.Request, route: ApiRoute) -> bool:
 
 def _not_ready_response(manager: Manager, problem: str) -> web.Response:
     """Return a 503 whose `Retry-After` tells a client that it can safely repeat the request."""
-    message = f"{problem}. Try again, or check `gtm status` and etcd"
-    for incident in tracker_of(manager).latest:
-        if incident.kind == "etcd-unreachable":
-            message += f"\n{incident.summary}. {incident.next_step}"
+    message = f"{problem}. Try again, or check `gtm status` and etcd{_outage_advice(manager)}"
     response = error_response(503, "unavailable", [message])
     response.headers["Retry-After"] = "1"
     return response
+
+
+def _outage_advice(manager: Manager) -> str:
+    """Return a further line for an error message, if an etcd outage has become an incident."""
+    outages = (each for each in tracker_of(manager).latest if each.kind == "etcd-unreachable")
+    return "".join(f"\n{incident.summary}. {incident.next_step}" for incident in outages)
 
 
 async def _becomes_ready(manager: Manager) -> bool:

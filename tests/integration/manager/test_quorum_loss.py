@@ -111,6 +111,8 @@ async def test_a_survivor_reports_the_lost_site_and_the_way_out(tmp_path):
             async with stage.client(node) as client:
                 with pytest.raises(StoreUnavailable, match="`gtm takeover us`"):
                     await client.post("overrides", {"cluster": "eu", "action": "force-down", "reason": "x"})
+                with pytest.raises(StoreUnavailable, match="`gtm takeover us`"):
+                    await client.get("audit")
             await until(lambda: "`gtm takeover us`" in str(ops.accepted))
 
             ops.accepted.clear()
