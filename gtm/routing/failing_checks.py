@@ -5,7 +5,8 @@ A force-up keeps them there, and so does a failure that too few sites can confir
 healthy, so incidents, forecasts and safety checks must look for them.
 """
 
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator
+from typing import NamedTuple
 
 from gtm.health.overrides import resolve_overrides
 from gtm.health.target_quorum import (
@@ -16,9 +17,10 @@ from gtm.health.target_quorum import (
 )
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.override import Action
-from gtm.model.plan import Route, RoutingPlan, SourceKind
+from gtm.model.plan import RoutingPlan, ServicePlan, SourceKind
 from gtm.model.route_outcome import RouteOutcome, RouteOutcomeKind
 from gtm.model.world import World
+from gtm.routing.answered_addresses import gateway_addresses
 from gtm.routing.inputs.service import overrides_by_cluster
 
 
@@ -60,8 +62,21 @@ def _destinations(plan: RoutingPlan, name: str, votes: ServiceVotes, cluster: st
     )
 
 
-def failing_check_outcomes(world: World, plan: RoutingPlan) -> Iterator[RouteOutcome]:
-    """Yield an outcome for each route that sends traffic to a failing cluster as if it were healthy."""
+class _Failure(NamedTuple):
+    fraction: float
+    """The part of a cluster's traffic that fails."""
+    description: str
+
+
+class FailingRoute(NamedTuple):
+    """A route that sends traffic to a failing cluster or address as if it were healthy."""
+
+    outcome: RouteOutcome
+    failing_percent: float
+
+
+def routes_with_failing_checks(world: World, plan: RoutingPlan) -> Iterator[FailingRoute]:
+    """Yield the routes that depend on a force-up or an unconfirmed failure, and have no other outcome."""
     voters = target_voters(world)
     force_ups = {
         cluster: pairs
@@ -69,28 +84,37 @@ def failing_check_outcomes(world: World, plan: RoutingPlan) -> Iterator[RouteOut
         if any(override.action is Action.FORCE_UP for _, override in pairs)
     }
     for name in sorted(plan.services if force_ups else plan.services.keys() & map(str, world.target_votes)):
+        service, votes = plan.services[name], service_votes(world, ServiceKey.parse(name), voters)
+        unconfirmed = {
+            cluster: _Failure(
+                len(addresses) / len(_answers(plan, service, cluster) or addresses),
+                f"DNS returns {addresses[0]}, because no quorum confirms its failed health check",
+            )
+            for cluster, addresses in (unconfirmed_failures(plan, name, votes) if votes else {}).items()
+        }
         forced = {
-            cluster
+            cluster: _Failure(1.0, f"{cluster} gets traffic because it is forced up, but fails its checks")
             for cluster, pairs in force_ups.items()
             if resolve_overrides(pairs, name, world.clock).force_up
             and fails_health_checks(world, plan, name, cluster)
         }
-        votes = service_votes(world, ServiceKey.parse(name), voters)
-        unconfirmed = unconfirmed_failures(plan, name, votes) if votes else {}
-        for route in plan.services[name].routes if forced or unconfirmed else ():
-            if not route.outcome and (description := _describe(route, forced, unconfirmed)):
-                kind = RouteOutcomeKind.NO_HEALTHY_CLUSTER
-                yield RouteOutcome(service=name, source=str(route.source), kind=kind, description=description)
+        for route in service.routes if forced or unconfirmed else ():
+            failures = (unconfirmed | forced) if route.source.kind is SourceKind.CLIENTS else forced
+            used = [
+                (each.weight, failures[each.cluster])
+                for each in route.targets
+                if each.weight and each.cluster in failures
+            ]
+            if used and not route.outcome:
+                outcome = RouteOutcome(
+                    service=name,
+                    source=str(route.source),
+                    kind=RouteOutcomeKind.NO_HEALTHY_CLUSTER,
+                    description=used[0][1].description,
+                )
+                yield FailingRoute(outcome, sum(percent * failure.fraction for percent, failure in used))
 
 
-def _describe(
-    route: Route, forced: Collection[ClusterName], unconfirmed: Mapping[ClusterName, Sequence[str]]
-) -> str:
-    for cluster, percent in route.weights.items():
-        if cluster in forced:
-            return f"{cluster} gets {percent} % because it is forced up, but fails its health checks"
-        if cluster in unconfirmed and route.source.kind is SourceKind.CLIENTS:
-            return (
-                f"DNS returns {unconfirmed[cluster][0]}, because no quorum confirms its failed health check"
-            )
-    return ""
+def _answers(plan: RoutingPlan, service: ServicePlan, cluster: str) -> tuple[str, ...]:
+    planned = service.clusters[cluster]
+    return planned.addresses or planned.cnames or gateway_addresses(plan, service, cluster)

@@ -18,7 +18,7 @@ from gtm.model.reason import NO_HEALTHY_CLUSTER_REASONS, Reason
 from gtm.model.world import World
 from gtm.routing.answered_addresses import answered_families
 from gtm.routing.compute import PlanCache, replan
-from gtm.routing.failing_checks import failing_check_outcomes
+from gtm.routing.failing_checks import routes_with_failing_checks
 from gtm.routing.guards.wait_period import check_wait
 from gtm.routing.inputs.service import involved_clusters, reported_hosts
 from gtm.routing.simulation.failed_links import describe_failed_targets, is_cut_off
@@ -168,11 +168,13 @@ def _check_failing_checks(
     override: Override, world: World, before: RoutingPlan, changed: World, after: RoutingPlan
 ) -> list[str]:
     """Reject a move of working traffic to a cluster that is in rotation although its checks fail."""
-    known = {(each.service, each.source) for each in failing_check_outcomes(world, before)}
+    known = {
+        (each.service, each.source): percent for each, percent in routes_with_failing_checks(world, before)
+    }
     descriptions = {
         each.service: each.description
-        for each in failing_check_outcomes(changed, after)
-        if (each.service, each.source) not in known
+        for each, percent in routes_with_failing_checks(changed, after)
+        if percent > known.get((each.service, each.source), 0)
     }
     return [
         f"{service}: after the {override.action} of {override.cluster}, {description}"

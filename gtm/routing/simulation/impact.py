@@ -24,7 +24,7 @@ from gtm.model.world import World
 from gtm.policy.costs.distance import RegionPairLookup, TrafficSource, round_trip_ms, traffic_sources
 from gtm.routing.answered_addresses import answered_targets
 from gtm.routing.compute import PlanCache, replan
-from gtm.routing.failing_checks import failing_check_outcomes
+from gtm.routing.failing_checks import routes_with_failing_checks
 from gtm.routing.inputs.demand import CLUSTER, demand_of, offered_load
 from gtm.routing.simulation.cluster_load import lost_clusters_of
 from gtm.routing.simulation.failed_links import failed_link_outcomes
@@ -147,7 +147,7 @@ def forecast_from_baseline(baseline: ForecastBaseline, new_world: World, new_pla
     changes = compare_with_baseline(baseline.comparison, new_world, new_plan)
     outcomes = (
         *changes.failing_routes,
-        *failing_check_outcomes(new_world, new_plan),
+        *(each.outcome for each in routes_with_failing_checks(new_world, new_plan)),
         *failed_link_outcomes(new_world, new_plan),
     )
     if gone := _lost_callers(baseline.comparison.current.plan):

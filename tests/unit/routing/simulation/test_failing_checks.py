@@ -95,3 +95,17 @@ def test_a_loss_that_ends_etcds_quorum_is_not_green(members, result):
     probed = [MemberHealth(name=name, responds=True, has_leader=True) for name in members]
     etcd = EtcdMembers(probed=probed, listed=members)
     assert whatif(two_sites(results()), etcd, without=["nyc"])["verdict"]["result"] == result
+
+
+@pytest.mark.parametrize(
+    ("routing", "failing", "drained"),
+    [
+        ({"strategy": "weighted", "weights": {"fra": 30, "nyc": 70}}, (NYC,), "fra"),
+        (ORDER, (FRA1, NYC), "fra"),
+        (ORDER, (FRA1,), FRA2),
+    ],
+)
+def test_a_drain_must_not_increase_a_share_that_already_fails(routing, failing, drained):
+    resource = service(routing | {"withoutQuorum": "hold"}, targets=TARGETS[:3])
+    world = voted(fleet(resource, sites="a"), results(*failing), "a")
+    assert "no quorum" in " ".join(check_override(world, full_drain(world, drained)))
