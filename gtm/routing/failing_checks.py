@@ -37,7 +37,7 @@ def fails_health_checks(world: World, plan: RoutingPlan, service_name: str, clus
     votes = service_votes(world, ServiceKey.parse(service_name), target_voters(world))
     if votes is None or not votes.failed_destination_ids:
         return False
-    destinations = _destinations(plan, service_name, votes, cluster)
+    destinations = votes.target_destinations().get(cluster) or _gateways(plan, service_name, votes, cluster)
     return bool(destinations.all) and not destinations.healthy
 
 
@@ -45,19 +45,20 @@ def unconfirmed_failures(plan: RoutingPlan, name: str, votes: ServiceVotes) -> d
     """Return, by cluster in rotation, the addresses that DNS returns although they fail without a quorum."""
     if not votes.has_failures:
         return {}
-    service, failing = plan.services[name], dict[ClusterName, list[str]]()
+    service, targets = plan.services[name], votes.target_destinations()
+    failing: dict[ClusterName, list[str]] = {}
     for cluster in sorted({cluster for route in service.client_routes() for cluster in route.in_rotation}):
         answered = service.clusters[cluster].addresses or service.clusters[cluster].cnames
-        for destination in _destinations(plan, name, votes, cluster).all:
+        for destination in (targets.get(cluster) or _gateways(plan, name, votes, cluster)).all:
             address = destination.address_or_cname
             if (not answered or address in answered) and votes.fails_without_quorum(destination):
                 failing.setdefault(cluster, []).append(address)
     return failing
 
 
-def _destinations(plan: RoutingPlan, name: str, votes: ServiceVotes, cluster: str) -> ClusterDestinations:
+def _gateways(plan: RoutingPlan, name: str, votes: ServiceVotes, cluster: str) -> ClusterDestinations:
     public = plan.services[name].clusters[cluster].public_gateways
-    return votes.target_destinations().get(cluster) or votes.gateway_destinations(
+    return votes.gateway_destinations(
         gateway for gateway in plan.clusters[cluster].gateways if gateway.name in public
     )
 
