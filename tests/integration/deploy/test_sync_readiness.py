@@ -43,7 +43,12 @@ async def test_helm_waits_until_gtm_accepts_a_version(plane, tmp_path, monkeypat
 
     async def deploy(*ports, timeout="120s"):
         options = ("upgrade", "--install", "--wait", f"--timeout={timeout}")
-        await helm(*options, *release, str(chart), values={"spec": {"ports": list(ports)}})
+        await helm(
+            *options,
+            *release,
+            str(chart),
+            values={"spec": {"hosts": ["web.example.org"], "ports": list(ports)}},
+        )
 
     async def get(*options):
         return await plane.kubectl("get", "gsvc", "web", "--namespace=shop", *options)
