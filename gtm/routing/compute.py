@@ -97,11 +97,14 @@ def replan(
     )
     planned |= _plan_services(fleet, keys, removal_candidates, fingerprints)
     deleted = frozenset(() if same_services else previous_planned.keys() - fleet.services.keys())
-    constrained = (
-        ()
-        if removals_only or (_has_checked_ceilings(plan_cache, fleet) and not keys and not deleted)
-        else _replan_under_ceilings(fleet, planned)
+    partly_planned = frozenset(key for key in keys if not planned[key].is_complete)
+    are_ceilings_due = not _has_checked_ceilings(plan_cache, fleet) or any(
+        _depends_on_ceilings(each.get(key))
+        for key in (*keys, *deleted)
+        for each in (previous_planned, planned)
     )
+    # Removals do not wait for the solver. The call that completes their plans applies the ceilings.
+    constrained = _replan_under_ceilings(fleet, planned) if are_ceilings_due and not partly_planned else ()
     changed = frozenset(keys) | frozenset(constrained) | deleted
     planned |= _without_foreign_hosts(planned, changed - deleted, hosts)
     if plan_cache is not None and same_services:
@@ -127,14 +130,14 @@ def replan(
             planned_services=planned,
             unreachable_reports=reports,
             plan=plan,
-            were_ceilings_checked=not removals_only,
+            were_ceilings_checked=not partly_planned,
             services_to_recheck=pending,
             deferred_services=deferred,
             host_claims=hosts,
             traits=fingerprints.traits,
         ),
         replanned_or_deleted_services=changed,
-        partly_planned_services=frozenset(key for key in keys if not planned[key].is_complete),
+        partly_planned_services=partly_planned,
     )
 
 
@@ -298,11 +301,7 @@ def _replan_under_ceilings(
         planned_services |= _plan_services(fleet, unconstrained, {})
         return unconstrained
     constrained = with_group_members(
-        [
-            key
-            for key, planned_service in planned_services.items()
-            if planned_service.unconstrained_load_by_ceiling or planned_service.was_solved_under_ceilings
-        ],
+        [key for key, planned_service in planned_services.items() if _depends_on_ceilings(planned_service)],
         fleet.services,
         fleet.services,
     )
@@ -347,6 +346,12 @@ def _assemble_plan(
         clusters={name: view.verdict for name, view in fleet.cluster_views.items()},
         next_change_at=min(times, default=None),
         foreign_hosts=hosts.foreign_hosts or msgspec.UNSET,
+    )
+
+
+def _depends_on_ceilings(planned: PlannedService | None) -> bool:
+    return planned is not None and bool(
+        planned.unconstrained_load_by_ceiling or planned.was_solved_under_ceilings
     )
 
 

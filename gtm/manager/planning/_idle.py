@@ -32,7 +32,6 @@ def carry_forward(previous: Cycle, world: World) -> Cycle | None:
         cache,
         fleet=replace(cache.fleet, world=full_world),
         plan=plan,
-        were_ceilings_checked=False,
         host_claims=claims,
     )
     return replace(
