@@ -82,7 +82,8 @@ async def test_helm_waits_until_gtm_accepts_a_version(plane, tmp_path, monkeypat
 
         await stage.etcd.members[0].kill()
         await until_health("Healthy", "unreachable")
-        assert (await get("--no-headers")).split()[:4] == ["web", "unknown", "unknown", "Stale:"]
+        columns = (await get("--no-headers")).split()
+        assert columns[:5] == ["web", "web.example.org", "unknown", "unknown", "Stale:"]
         await deploy(HTTP)
         await helm_fails(HTTP | {"port": 81})
         await until_health("Progressing", "waits until gtm can write")
