@@ -106,7 +106,7 @@ class Fleet(Lab):
             self.write_services(cluster, backend.hosts)
             self.issue_public_certificate(cluster)
         bystanders = [
-            manifests.global_service(service, self._tcp_ports[service]) for service in (LOCAL, REMOTE)
+            manifests.bystander_service(service, self._tcp_ports[service]) for service in (LOCAL, REMOTE)
         ]
         await self.apply([*bystanders, manifests.global_service(NOISY), manifests.global_service(SECURED)])
         await self.wait_until_serving(self.egress("eu", NOISY))

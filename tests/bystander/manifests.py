@@ -86,6 +86,13 @@ def global_service(service: Service, gateway_port: int = 0) -> dict:
     return resource(API_VERSION, "GlobalService", service, spec)
 
 
+def bystander_service(service: Service, gateway_port: int) -> dict:
+    """Return a service whose ports are all public."""
+    manifest = global_service(service, gateway_port)
+    manifest["metadata"]["annotations"] = {"gtm.internal/public-ports": f"{GRPC_PORT},{TCP_PORT}"}
+    return manifest
+
+
 def tcp_service(service: Service, gateway_port: int) -> dict:
     """Return a service whose TCP port only the fleet's own callers can reach."""
     manifest = global_service(service, gateway_port)
