@@ -61,13 +61,16 @@ class GeneratedFleet(ControlPlane):
 
     def services_with_caveats(self, site):
         """Ask gtm whether the fleet can lose a site. An empty result is a plain yes."""
+        return self.loss_verdict(site).services
+
+    def loss_verdict(self, site):
         names = _etcd_member_names(self.truth.scenario.etcd_members)
         members = [MemberHealth(name=name, responds=True, has_leader=True) for name in names]
         etcd = EtcdMembers(probed=members, listed=names)
         verdict = assess_loss(self.cycle.plan_cache.fleet, self.cycle.plan, [site], etcd)
         for gap in verdict.gaps:
             self.note(f"caveat: {gap.service}: {gap.reason}")
-        return verdict.services
+        return verdict
 
     def note(self, text):
         if self._is_tracing:

@@ -110,7 +110,8 @@ def _prologue(fleet, judgment):
 def _lose_site(fleet, judgment):
     truth = fleet.truth
     scenario, victim = truth.scenario, truth.scenario.victim
-    named = fleet.services_with_caveats(victim)
+    verdict = fleet.loss_verdict(victim)
+    named = verdict.services
     fleet.note(f"{victim} is lost, after " + (f"caveats about {sorted(named)}" if named else "a plain yes"))
     truth.dead_sites.add(victim)
     if _deserves_plain_yes(truth):
@@ -120,7 +121,8 @@ def _lose_site(fleet, judgment):
     fleet.run(FAILOVER_S)
     if any(host.intercept == "fixed" and victim in app.clusters for app, host in scenario.hosts):
         return  # No check can tell a load balancer's fixed 200 from an application's.
-    promised = {host.name for app, host in scenario.hosts if scenario.service_of(app, host) not in named}
+    excused = named | (_services_behind_own_replies(scenario) if verdict.assumption else set())
+    promised = {host.name for app, host in scenario.hosts if scenario.service_of(app, host) not in excused}
 
     def find_faults(answers):
         answers = {key: answer for key, answer in answers.items() if key[1] in promised}
@@ -128,6 +130,17 @@ def _lose_site(fleet, judgment):
         yield from _wrong_clusters(truth, answers)
 
     judgment.watch("caveat" if named else "plain-yes", fleet, _STAYS_AWAY_S, find_faults)
+
+
+def _services_behind_own_replies(scenario):
+    """Return the services for which the victim's load balancer neither stops responding nor gives errors."""
+    is_masked = {}
+    for application, host in scenario.hosts:
+        if scenario.victim in application.clusters:
+            stays_up = scenario.balancer_of(application, scenario.victim).failure not in {"refuse", "drop"}
+            service = scenario.service_of(application, host)
+            is_masked[service] = is_masked.get(service, True) and stays_up and bool(host.intercept)
+    return {service for service in is_masked if is_masked[service]}
 
 
 def _deserves_plain_yes(truth):
