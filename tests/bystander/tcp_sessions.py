@@ -3,7 +3,7 @@
 
 from dataclasses import replace
 
-from tests.bystander.manifests import DATABASE, global_service, resource
+from tests.bystander.manifests import DATABASE, bystander_service, resource
 from tests.bystander.operations import _apply, _delete
 from tests.bystander.scene import Scene
 from tests.support.ports import free_port
@@ -13,7 +13,7 @@ from tests.upgrade.fleet import wait_until_empty
 async def session_edits(scene: Scene) -> None:
     """Edit the policies and hosts of a single-active service that has local and remote sessions."""
     fleet, port = scene.fleet, free_port()
-    manifest = global_service(DATABASE, port)
+    manifest = bystander_service(DATABASE, port)
     manifest["spec"]["routing"] = {"singleActive": "manual"}
     paths = [replace(fleet.egress(cluster, DATABASE), tcp_port=port) for cluster in ("eu", "us")]
     pool = {"host": DATABASE.name, "trafficPolicy": {"connectionPool": {"tcp": {"idleTimeout": "8h"}}}}
@@ -37,5 +37,6 @@ async def session_edits(scene: Scene) -> None:
         manifest["spec"]["hosts"].append(f"second-{manifest['spec']['hosts'][0]}")
         for edit in (deny("10.1.0.0/16"), deny("203.0.113.0/24"), rule, manifest):
             await _apply(scene, edit)
-        await _delete(scene, [deny(""), rule])
-    await _delete(scene, [manifest])
+        await _delete(scene, [rule])
+    # Removing a port's last rule on addresses closes its sessions between clusters.
+    await _delete(scene, [deny(""), manifest])
