@@ -133,14 +133,26 @@ def _lose_site(fleet, judgment):
 
 
 def _services_behind_own_replies(scenario):
-    """Return the services for which the victim's load balancer neither stops responding nor gives errors."""
-    is_masked = {}
-    for application, host in scenario.hosts:
-        if scenario.victim in application.clusters:
-            stays_up = scenario.balancer_of(application, scenario.victim).failure not in {"refuse", "drop"}
-            service = scenario.service_of(application, host)
-            is_masked[service] = is_masked.get(service, True) and stays_up and bool(host.intercept)
-    return {service for service in is_masked if is_masked[service]}
+    """Return the services that depend on a load balancer that neither stops responding nor gives errors.
+
+    If some site reaches only hosts for which it responds by itself, every quorum depends on it.
+    """
+    hosts = [
+        (scenario.service_of(application, host), host, scenario.balancer_of(application, scenario.victim))
+        for application, host in scenario.hosts
+        if scenario.victim in application.clusters
+    ]
+
+    def are_masked(chosen):
+        return chosen and all(
+            host.intercept and each.failure not in {"refuse", "drop"} for _, host, each in chosen
+        )
+
+    services = {service for service, _, _ in hosts}
+    for site in set(scenario.sites) - {scenario.victim}:
+        if are_masked([row for row in hosts if not (row[2].firewall and site in row[2].blocked_sites)]):
+            return services
+    return {service for service in services if are_masked([row for row in hosts if row[0] == service])}
 
 
 def _deserves_plain_yes(truth):
