@@ -98,11 +98,7 @@ def replan(
     planned |= _plan_services(fleet, keys, removal_candidates, fingerprints)
     deleted = frozenset(() if same_services else previous_planned.keys() - fleet.services.keys())
     partly_planned = frozenset(key for key in keys if not planned[key].is_complete)
-    are_ceilings_due = not _has_checked_ceilings(plan_cache, fleet) or any(
-        _depends_on_ceilings(each.get(key))
-        for key in (*keys, *deleted)
-        for each in (previous_planned, planned)
-    )
+    are_ceilings_due = _are_ceilings_due(plan_cache, fleet, planned, (*keys, *deleted))
     # Removals do not wait for the solver. The call that completes their plans applies the ceilings.
     constrained = _replan_under_ceilings(fleet, planned) if are_ceilings_due and not partly_planned else ()
     changed = frozenset(keys) | frozenset(constrained) | deleted
@@ -355,10 +351,18 @@ def _depends_on_ceilings(planned: PlannedService | None) -> bool:
     )
 
 
-def _has_checked_ceilings(plan_cache: PlanCache | None, fleet: FleetInputs) -> bool:
-    """Return whether the cached plans were checked against the fleet's current ceilings."""
-    return (
-        plan_cache is not None
-        and plan_cache.were_ceilings_checked
-        and plan_cache.fleet.ceilings == fleet.ceilings
-    )
+def _are_ceilings_due(
+    plan_cache: PlanCache | None,
+    fleet: FleetInputs,
+    planned: Mapping[ServiceKey, PlannedService],
+    changed: Iterable[ServiceKey],
+) -> bool:
+    """Return whether the ceilings are new or unchecked, or a `changed` service used or uses one."""
+    if (
+        plan_cache is None
+        or not plan_cache.were_ceilings_checked
+        or plan_cache.fleet.ceilings != fleet.ceilings
+    ):
+        return True
+    before = plan_cache.planned_services
+    return any(_depends_on_ceilings(each.get(key)) for key in changed for each in (before, planned))
