@@ -3,7 +3,7 @@
 
 import re
 
-MINIMUM_VERSION = "0.8.0"
+MINIMUM_VERSION = "0.9.0"
 """The oldest release whose processes and Envoy bootstraps may run beside this one."""
 HEARTBEAT_FEATURES = (
     "single-active",

@@ -12,7 +12,7 @@ export TMPDIR=$cache/tmp
 mkdir -p "$TMPDIR"
 unset GTM_API GTM_IDENTITY
 # The upgrades start from the previous release.
-previous_commit=b461dc9bc previous_tag=0.8.0.dev0
+previous_commit=8e2a4f0ca previous_tag=0.9.0.dev0
 # Only `inject` and `bookstore-fleet` add sidecars, so that the other stages test a fleet without them.
 export GTM_INJECT=false
 # The nodes from images.sh reach no registry. They have a recent CoreDNS under kubeadm's image name.

@@ -28,6 +28,7 @@ COMMITS = {
     "0.6.0": "23587000",
     "0.7.0": "9f761f4d",
     "0.8.0": "b461dc9bc",
+    "0.9.0": "8e2a4f0ca",
 }
 """The commit of each release, oldest first."""
 PREVIOUS = list(COMMITS)[-1]

@@ -6,16 +6,7 @@ A process rejects a whole resource for one unknown kind, field or enum value.
 
 from collections.abc import Iterator, Mapping, Sequence
 
-ADDED_IN: dict[str, str] = {
-    "DnsPublication.spec.defaultRouting.orderByLocality": "0.9.0",
-    "DnsZone.spec.defaultRouting.orderByLocality": "0.9.0",
-    "GlobalService.spec.healthCheck.tls.certFile": "0.9.0",
-    "GlobalService.spec.healthCheck.tls.keyFile": "0.9.0",
-    "GlobalService.spec.healthChecks": "0.9.0",
-    "GlobalService.spec.minimumChecks": "0.9.0",
-    "GlobalService.spec.routing.orderByLocality": "0.9.0",
-    "GlobalService.spec.targets.*.checks": "0.9.0",
-}
+ADDED_IN: dict[str, str] = {}
 """The first release that reads each addition since the minimum version. A test finds any missing entry.
 
 - `Kind` is a new kind.

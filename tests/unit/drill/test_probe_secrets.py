@@ -79,8 +79,8 @@ def test_a_rollback_cannot_send_a_secret():
 
 
 def test_a_scenario_waits_for_the_processes_that_cannot_read_it(monkeypatch):
-    monkeypatch.setitem(ADDED_IN, "DrillPlan.spec.requestsPerSecond", "0.9.0")
-    versions = {"old": "0.8.0", "new": "0.9.0.dev0"}
+    monkeypatch.setitem(ADDED_IN, "DrillPlan.spec.requestsPerSecond", "0.10.0")
+    versions = {"old": "0.9.0", "new": "0.10.0.dev0"}
     beats = {name: WitnessHeartbeat(instance=name, sequence=1, version=versions[name]) for name in versions}
     world, spec = World().evolve(heartbeats=beats), drain_scenario("http://api.shop.test/")
     for rate in (None, 2):

@@ -30,7 +30,7 @@ def with_gateway(world, cluster, **fields):
 
 @pytest.mark.parametrize(
     ("version", "count"),
-    [("0.7.9", 1), ("0.1.0", 1), ("0.8.0.dev0", 0), ("0.8.0", 0), ("0.10.0", 0), ("1.0.0", 0)],
+    [("0.8.9", 1), ("0.1.0", 1), ("0.9.0.dev0", 0), ("0.9.0", 0), ("0.10.0.dev0", 0), ("1.0.0", 0)],
 )
 def test_a_development_build_counts_as_its_release(version, count):
     assert len(incidents(with_version(fleet(), "eu", version))) == count

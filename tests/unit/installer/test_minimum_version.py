@@ -24,7 +24,7 @@ OLD_BOOTSTRAP_RISKS = [
 
 
 def installation_with(versions=None, gateways=(), doctor=None, **flags):
-    versions = dict.fromkeys(("eu", "us", "vms"), "0.8.0.dev0") | (versions or {})
+    versions = dict.fromkeys(("eu", "us", "vms"), "0.9.0.dev0") | (versions or {})
     rows = [
         {"name": name, "site": name, "version": version, "heartbeat": True, "stale": False}
         for name, version in versions.items()

@@ -40,7 +40,7 @@ from tests.support.fleet_records import WEB, cluster_document, profile, report
 from tests.support.gateway_world import drain
 
 API = ServiceKey("shop", "api")
-HEARTBEAT = WitnessHeartbeat(instance="one", sequence=1, version="0.8.0.dev0")
+HEARTBEAT = WitnessHeartbeat(instance="one", sequence=1, version="0.9.0.dev0")
 SWITCHING = ActiveRecord(
     cluster="eu", change_id="2", switchover=Switchover(target="us", stage=SwitchoverStage.CLOSED)
 )
