@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Regenerates the golden files: `python -m tests.golden`. Review the result with `git diff`."""
 
+from tests.golden.commands import STATES, state_names, transcript
 from tests.golden.render import CASES, case_names, render, stored
 
 if __name__ == "__main__":
@@ -10,3 +11,5 @@ if __name__ == "__main__":
             (CASES / case / name).unlink()
         for name, text in files.items():
             (CASES / case / name).write_text(text)
+    for state in state_names():
+        (STATES / state / "output.txt").write_text(transcript(state))

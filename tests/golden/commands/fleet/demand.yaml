@@ -1,0 +1,1 @@
+shop/web: {"cluster:eu": 900}
