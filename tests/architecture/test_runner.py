@@ -198,6 +198,22 @@ def write_script(path, body):
     path.chmod(0o755)
 
 
+def run_ci(directory, *arguments, failing=""):
+    """Run a copy of `.ci/run` whose commands do nothing. Return its result, and the tests that it started."""
+    scripts, log = directory / ".ci", directory / "commands"
+    scripts.mkdir(exist_ok=True)
+    log.write_text("")
+    shutil.copy(ROOT / ".ci" / "run", scripts)
+    for name in ("setup", "test", "etcd-versions", "make"):
+        body = f'echo "{name} $*" >>{log}; [ "$CI" = true ] && [ "$1" != "{failing}" ]'
+        write_script(scripts / name, body)
+    environment = {"PATH": f"{scripts}:{os.environ['PATH']}"}
+    ran = subprocess.run(
+        [scripts / "run", *arguments], env=environment, capture_output=True, text=True, check=False
+    )
+    return ran, [line for line in log.read_text().splitlines() if "setup" not in line]
+
+
 @pytest.mark.parametrize(
     "failing",
     [
@@ -216,13 +232,42 @@ def write_script(path, body):
     ],
 )
 def test_ci_fails_if_any_step_fails(tmp_path, failing):
-    (tmp_path / ".ci").mkdir()
-    shutil.copy(ROOT / ".ci" / "run", tmp_path / ".ci")
-    for name in ("setup", "test", "etcd-versions", "make"):
-        write_script(tmp_path / ".ci" / name, f'[ "$CI" = true ] && [ "$1" != "{failing}" ]')
-    environment = {"PATH": f"{tmp_path / '.ci'}:{os.environ['PATH']}"}
-    ran = subprocess.run([tmp_path / ".ci" / "run", "all"], env=environment, capture_output=True, check=False)
+    ran, _ = run_ci(tmp_path, "all", failing=failing)
     assert ran.returncode == (1 if failing else 0), ran.stderr
+    assert ("CI: passed" in ran.stdout) == (not failing)
+
+
+@pytest.mark.parametrize("scope", ["", "all"])
+def test_ci_in_parts_runs_the_same_tests_and_claims_no_pass(tmp_path, scope):
+    steps = run_ci(tmp_path, scope, "--list")[0].stdout.split()
+    _, expected = run_ci(tmp_path, scope)
+    assert len(expected) == len(steps) > 1
+    for step, command in zip(steps, expected, strict=True):
+        ran, commands = run_ci(tmp_path, scope, "--from", step, "--to", step)
+        assert (ran.returncode, commands) == (0, [command])
+        assert "passed" not in ran.stdout
+        assert ran.stdout.endswith(f"not run: {' '.join(other for other in steps if other != step)}\n")
+
+
+def test_ci_prints_the_command_that_resumes_at_the_failed_step(tmp_path):
+    failed, before = run_ci(tmp_path, "all", failing="slow")
+    resumed, after = run_ci(tmp_path, *failed.stderr.partition("To resume: .ci/run ")[2].split())
+    assert before[:-1] + after == run_ci(tmp_path, "all")[1]
+    assert "passed" not in resumed.stdout
+
+
+def test_a_part_of_ci_runs_no_test_if_a_tool_cannot_be_installed(tmp_path):
+    ran, commands = run_ci(tmp_path, "--from", "slow", failing="servers")
+    assert (ran.returncode, commands) == (1, [])
+
+
+@pytest.mark.parametrize(
+    "arguments", ["--from typo", "--to typo", "--from spire", "--from", "--from slow --to test", "slow"]
+)
+def test_ci_rejects_a_wrong_selection_of_steps(tmp_path, arguments):
+    ran, commands = run_ci(tmp_path, *arguments.split())
+    assert (ran.returncode, commands) == (2, [])
+    assert "usage: " in ran.stderr
 
 
 @pytest.mark.parametrize(
