@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The command of `make bad-changes`. It exits with 1 if gtm breaks a promise or misses a time limit."""
+"""The command of `make bad-changes`. It exits with 1 if gtm breaks a promise.
+
+It lists missed time limits too, but those count only in `make bench`.
+"""
 
 import argparse
 import asyncio
@@ -25,8 +28,7 @@ def main() -> int:
     parser.add_argument("--report", type=Path, nargs="+", metavar="FILE", help="only sum up such files")
     options = parser.parse_args()
     if options.report:
-        files = (msgspec.json.decode(path.read_bytes(), type=list[History]) for path in options.report)
-        histories = [history for file in files for history in file]
+        histories = read_histories(options.report)
     else:
         numbers = [options.part] if options.part else range(1, PARTS + 1)
         parts = [draw_part(options.seed, number) for number in numbers]
@@ -37,7 +39,7 @@ def main() -> int:
             ]
         if not all(parts):
             parser.error("no change is selected")
-        histories = [history for trials in parts for history in _run(trials)]
+        histories = [history for trials in parts for history in run_part(trials)]
         print(f"\nSeed {options.seed}\n")
     if options.json:
         options.json.write_bytes(msgspec.json.encode(histories))
@@ -45,7 +47,12 @@ def main() -> int:
     return 1 if problems(histories) else 0
 
 
-def _run(trials):
+def read_histories(paths):
+    files = (msgspec.json.decode(path.read_bytes(), type=list[History]) for path in paths)
+    return [history for file in files for history in file]
+
+
+def run_part(trials):
     started_at = time.monotonic()
     with tempfile.TemporaryDirectory(prefix="gtm-bad-changes-") as directory:
         run = run_trials(
@@ -54,6 +61,7 @@ def _run(trials):
             warm_up_s=30,
             watch_s=125,
             deadline_s=155,
+            extra_wait_s=90,
             has_ended=lambda judgement: judgement.has_final_verdict,
             on_progress=lambda text: print(f"{time.monotonic() - started_at:4.0f} s  {text}", flush=True),
         )

@@ -233,8 +233,6 @@ class Judgement:
         late = [
             f"{name} took {at_s:.0f} s" for name, at_s in times.items() if at_s and at_s > self._time_limit_s
         ]
-        if not self.has_final_verdict:
-            late.append("it got no final verdict")
         if self.after and self.requests_per_s < 0.8 * self.trial.requests_per_s:
             late.append(f"the clients reached only {self.requests_per_s:.0f} requests/s")
         return late

@@ -2,7 +2,7 @@
 """Sums up the trials of one or several parts. Pure."""
 
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Callable, Iterable, Sequence
 from statistics import median
 
 from tests.bad_changes.history import History, Outcome
@@ -12,17 +12,24 @@ MIN_PASSED_SHARE = 0.9
 
 
 def problems(histories: Sequence[History]) -> list[str]:
-    """Return each broken promise and each missed time limit."""
+    """Return each broken promise. None of them is a time limit."""
     judgements = list(map(Judgement, histories))
-    found = [
-        f"{'; '.join(reasons)}: {describe(each)}"
-        for each in judgements
-        if (reasons := each.violations() + each.delays())
+    found = _findings(judgements, Judgement.violations)
+    found += [
+        f"it got no final verdict: {describe(each)}" for each in judgements if not each.has_final_verdict
     ]
     passed, expected = _passed(judgements)
     if passed < MIN_PASSED_SHARE * expected:
         found.append(f"only {passed} of {expected} harmless changes to busy services passed")
     return found
+
+
+def missed_time_limits(histories: Sequence[History]) -> list[str]:
+    return _findings(map(Judgement, histories), Judgement.delays)
+
+
+def _findings(judgements: Iterable[Judgement], check: Callable[[Judgement], list[str]]) -> list[str]:
+    return [f"{'; '.join(reasons)}: {describe(each)}" for each in judgements if (reasons := check(each))]
 
 
 def _passed(judgements: Sequence[Judgement]) -> tuple[int, int]:
@@ -54,6 +61,7 @@ def render_report(histories: Sequence[History]) -> str:
         "Harmless, but not passed": [
             describe(each) for each in judgements if each.should_pass and each.history.verdict != "passed"
         ],
+        "Missed time limits, which count only in `make bench`": missed_time_limits(histories),
         "Violations": problems(histories),
     }
     for title, entries in sections.items():

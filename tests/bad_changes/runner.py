@@ -38,11 +38,13 @@ _POD_RESTART_INTERVAL_S = 50.0
 _DEPLOY_DEADLINE_S, _SYNC_DEADLINE_S = 150.0, 60.0
 
 
-async def run_trials(directory, trials, *, warm_up_s, watch_s, deadline_s, has_ended, on_progress):
+async def run_trials(
+    directory, trials, *, warm_up_s, watch_s, deadline_s, has_ended, on_progress, extra_wait_s=0
+):
     """Return each trial's history.
 
     After the last change, it watches for `watch_s`, and then until `has_ended` is true for each trial's
-    judgement or until `deadline_s`.
+    judgement or until `deadline_s`. The calls end then, but a verdict may take `extra_wait_s` longer.
     """
     ingresses = [each.renamed(each.scenario.resources[0]) for each in trials if each.route is Route.INGRESS]
     with capture_logs() as log:
@@ -61,7 +63,7 @@ async def run_trials(directory, trials, *, warm_up_s, watch_s, deadline_s, has_e
             await run.make_changes(warm_up_s, deadline_s)
             on_progress("watching the changes")
             await asyncio.sleep(watch_s)
-            ends_at = time.monotonic() + deadline_s - watch_s
+            ends_at = time.monotonic() + deadline_s - watch_s + extra_wait_s
             while True:
                 histories = run.histories()
                 if all(map(has_ended, map(Judgement, histories))) or time.monotonic() > ends_at:

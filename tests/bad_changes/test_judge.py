@@ -10,12 +10,14 @@ import pytest
 
 from gtm.policy.finding import Severity
 from gtm.policy.load import load_documents
+from tests.bad_changes.__main__ import main
 from tests.bad_changes.families import HARMLESS, MISTAKES
 from tests.bad_changes.generator import HIGH_REQUESTS_PER_S, MIXED_PARTS, PARTS, draw_part
 from tests.bad_changes.history import History, Notice, Outcome, Tally
 from tests.bad_changes.judge import Harm, Judgement
-from tests.bad_changes.report import problems, render_report
+from tests.bad_changes.report import missed_time_limits, problems, render_report
 from tests.bad_changes.scenario import Disturbance, Flow, Protocol, Role, Route, Trial
+from tests.benchmarks.bad_changes import ratios
 
 _SCENARIO = MISTAKES["mistyped-host"](Random(0))
 _TRIAL = Trial(namespace="m0", scenario=_SCENARIO, route=Route.WATCHED, requests_per_s=10)
@@ -170,13 +172,30 @@ def test_each_broken_promise_is_reported(history, expected):
             ),
             ["the undo took 61 s"],
         ),
-        (ignored(calls(), verdict="watching"), ["it got no final verdict"]),
         (undone(trial=replace(_TRIAL, requests_per_s=1000)), ["the clients reached only 10 requests/s"]),
     ],
 )
 def test_each_missed_time_limit_is_reported(history, expected):
     assert Judgement(history).delays() == expected
-    assert len(problems([history])) >= len(expected)
+    assert len(missed_time_limits([history])) == len(expected)
+
+
+@pytest.mark.parametrize(
+    ("history", "late", "violations"),
+    [
+        (undone(), 0, 0),
+        (undone(tallies=calls(7, end_s=31), undone_at_s=31.0), 1, 0),
+        (ignored(calls(7), verdict="passed"), 0, 1),
+        (ignored(calls(7), verdict="passed", notices=[_WARNING._replace(at_s=31.0)]), 1, 1),
+        (ignored(calls(rate=1), trial=replace(_TRIAL, requests_per_s=1), verdict="watching"), 0, 1),
+    ],
+)
+def test_time_limits_count_only_in_the_benchmark(tmp_path, monkeypatch, history, late, violations):
+    file = tmp_path / "part.json"
+    file.write_bytes(msgspec.json.encode([history]))
+    monkeypatch.setattr("sys.argv", ["bad_changes", "--report", str(file)])
+    assert main() == violations
+    assert ratios([file]) == {"bad_changes_late": late, "bad_changes_violations": violations}
 
 
 def test_nine_in_ten_harmless_changes_must_pass():

@@ -167,6 +167,8 @@ ROWS = (
     *(_identity_row(mode, caller) for mode in ("leader", "healthCheck") for caller in ("local", "remote")),
     Row("xds_agents", "manager_cpu_two_managers", "CPU per manager, two managers / one", "<=", 0.6),
     Row("xds_fanout", "fanout_p99", "Push to 500 xDS clients, p99 / go-control-plane", "<=", 2),
+    Row("bad_changes", "bad_changes_late", "Generated changes that missed a time limit", "<=", 0),
+    Row("bad_changes", "bad_changes_violations", "Broken promises about generated changes", "<=", 0),
     Row("idle", "idle_writes_mb_per_day", "Idle disk writes of gtm up, in MB a day", "<=", 10),
     Row(
         "health_checks",

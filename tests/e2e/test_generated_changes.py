@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A seeded sample of `make bad-changes`, without its time limits. See tests/bad_changes/README.md."""
+"""A seeded sample of `make bad-changes`. See tests/bad_changes/README.md."""
 
 from dataclasses import replace
 from random import Random
