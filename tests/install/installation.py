@@ -26,6 +26,13 @@ for module in pkgutil.walk_packages(package.__path__, f"{package.__name__}."):
     importlib.import_module(module.name)
 """
 
+SYSTEM_PYTHON = Path("/usr/bin/python3")
+
+
+def has_older_system_python():
+    command = [SYSTEM_PYTHON, "-c", "import sys; print(sys.version_info < (3, 15))"]
+    return SYSTEM_PYTHON.exists() and subprocess.check_output(command, text=True).strip() == "True"
+
 
 class Installation:
     """An empty virtual environment. Its programs see neither the checkout nor a compiler."""

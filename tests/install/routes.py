@@ -14,12 +14,33 @@ from pathlib import Path
 
 from gtm import __version__
 from tests.architecture.tree import ROOT
-from tests.install.installation import Installation
+from tests.install.installation import SYSTEM_PYTHON, Installation, has_older_system_python
 from tests.upgrade.release import COMMITS, PREVIOUS
 
 
 def directory(installation):
     installation.pip_install(".")
+
+
+def older_python(installation):
+    """Follow the README with the system's Python, see it fail, and follow its advice. It needs micromamba."""
+    assert has_older_system_python(), "this route needs a system whose Python is older, such as Debian 12"
+    readme = (ROOT / "README.md").read_text()
+    (first_try,) = re.findall(r"^python3 -m venv .*", readme, re.MULTILINE)
+    (advice,) = re.findall(r"```sh\n(micromamba .*?)```", readme, re.DOTALL)
+
+    def run(commands):
+        commands = commands.replace("~/gtm-venv", "~/venv").replace("~", str(installation.directory))
+        environment = os.environ | {"PATH": f"{SYSTEM_PYTHON.parent}:{os.environ['PATH']}"}
+        return subprocess.run(
+            ["bash", "-ec", commands], cwd=ROOT, env=environment, capture_output=True, text=True, check=False
+        )
+
+    failed = run(first_try)
+    assert failed.returncode, failed.stdout
+    assert "gtm needs Python 3.15" in failed.stderr, failed.stderr
+    installed = run(advice)
+    assert installed.returncode == 0, installed.stderr
 
 
 def _run_documented(installation, line_start):
@@ -87,7 +108,7 @@ def route53(installation):
 def main(names):
     routes = {
         route.__name__: route
-        for route in (directory, wheel, git, wheel_upgrade, git_upgrade, agent, lab, route53)
+        for route in (directory, older_python, wheel, git, wheel_upgrade, git_upgrade, agent, lab, route53)
     }
     for name in names or routes:
         with tempfile.TemporaryDirectory() as scratch:

@@ -16,7 +16,8 @@ from packaging.utils import parse_wheel_filename
 
 from gtm import __version__
 from tests.architecture.tree import ROOT
-from tests.install.installation import Installation
+from tests.install.installation import SYSTEM_PYTHON, Installation, has_older_system_python
+from tests.support.skips import not_applicable
 
 pytestmark = pytest.mark.integration
 
@@ -44,8 +45,7 @@ def unpack(archive, directory):
     return directory
 
 
-def link_dependencies(project, packages):
-    declared = tomllib.loads((project / "pyproject.toml").read_text())["project"]["dependencies"]
+def link_dependencies(declared, packages):
     pending, seen = [(Requirement(line), "") for line in declared], set()
     while pending:
         wanted, extra = pending.pop()
@@ -66,7 +66,8 @@ def link_dependencies(project, packages):
 def install(directory, project, *wheels):
     installation = Installation(directory)
     installation.pip_install("--no-index", "--no-deps", "--no-compile", *wheels)
-    link_dependencies(project, installation.packages)
+    declared = tomllib.loads((project / "pyproject.toml").read_text())["project"]["dependencies"]
+    link_dependencies(declared, installation.packages)
     return installation
 
 
@@ -104,6 +105,18 @@ def test_the_takeover_tool_for_a_data_directory_runs(installed, tmp_path):
 def test_a_missing_extra_is_named(installed):
     for extra in ("route53", "cloudflare"):
         assert f"pip install '.[{extra}]'" in installed.run("python", "-c", READ_ZONE, extra, status=1)
+
+
+def test_an_older_python_is_told_which_version_gtm_needs(source, tmp_path):
+    """pip builds the wheel before it resolves the dependencies, so this error comes first."""
+    if not has_older_system_python():
+        pytest.skip(not_applicable("the system has no older Python"))
+    command = [SYSTEM_PYTHON, "-B", "-m", "hatchling", "build", "--target", "wheel", "--directory", tmp_path]
+    link_dependencies(["hatchling"], tmp_path)
+    environment = {"PYTHONPATH": str(tmp_path)}
+    built = subprocess.run(command, cwd=source, env=environment, capture_output=True, text=True, check=False)
+    assert built.returncode == 1
+    assert built.stderr.startswith("gtm needs Python 3.15 or later, but this is Python 3."), built.stderr
 
 
 def test_one_wheel_fits_every_platform(wheel):
