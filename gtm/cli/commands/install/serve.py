@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 import uvloop
 
-from gtm.cli.output import command, leaf_errors, sync_command
+from gtm.cli.output import leaf_errors, sync_command
 from gtm.manager.app import serve_until_signalled
 from gtm.manager.settings import ManagerSettings
 from gtm.model.errors import ConfigError
@@ -49,9 +49,8 @@ def run_app(settings: ManagerSettings, config_file: Path) -> None:
     """Run until a signal arrives. An unusable port or identity prints one message and exits with 2."""
     configure_daemon_logging(settings.log.level, use_json=settings.log.json_lines)
     log_ignored_variables(ManagerSettings, os.environ)
-    asyncio.set_event_loop_policy(uvloop.EventLoopPolicy())
     tune_interpreter_for_latency()
-    command(lambda: _run(settings, config_file))()
+    asyncio.run(_run(settings, config_file), loop_factory=uvloop.new_event_loop)
 
 
 async def _run(settings: ManagerSettings, config_file: Path) -> None:
