@@ -513,7 +513,6 @@ def _outages(world: World, plan: RoutingPlan, change: RecentChange) -> Iterator[
             cluster: sample
             for cluster, sample in samples.items()
             if change.record in sample.changes
-            and change.record > sample.survived_change
             and sample.usual_per_s
             and not (sample.is_server_failure and _disturbance(world, plan, service))
         }

@@ -5,9 +5,7 @@ from gtm.api.client import ApiUnreachable
 from gtm.api.upgrade_check import closed_by_upgrade, is_older_release
 from gtm.installer.cluster import CommandFailed, InstallError
 from gtm.installer.installation import Installation
-from gtm.installer.releases import AGENT
 from gtm.model.errors import StoreUnavailable
-from gtm.model.public_https import PublicHttps, public_https
 from gtm.policy.closed_access.report import as_finding
 from gtm.policy.finding import Severity
 
@@ -20,7 +18,7 @@ async def check_closed_access(installation: Installation) -> None:
         return
     try:
         async with installation.api.connect() as client:
-            found = await closed_by_upgrade(client, installed_https=_installed_https(installation))
+            found = await closed_by_upgrade(client)
     except (ApiUnreachable, StoreUnavailable, CommandFailed, InstallError) as error:
         problem = f"cannot check which callers the upgrade would deny: {error}"
         if not installation.options.force:
@@ -39,21 +37,3 @@ async def check_closed_access(installation: Installation) -> None:
             "the upgrade would close the access that is listed above. Nothing was changed. "
             f"Fix or annotate those resources, or pass {flags}."
         )
-
-
-def _installed_https(installation: Installation) -> dict[str, PublicHttps]:
-    """Read the installed values, because the new managers configure the gateways of the old agents too."""
-    found = {}
-    for cluster, state in installation.state_by_cluster.items():
-        installed = state.workload_values(AGENT)
-        values = AGENT.with_defaults(installed)
-        if installed and "gateways" not in values["agent"]["settings"]:
-            certificates = values["certificates"] or {}
-            found[cluster] = public_https(
-                has_certificate=bool(values["gateway"]["publicSecret"]),
-                trusted_hops=values["gateway"].get("publicTrustedHops"),
-                has_host_certificates=bool(
-                    certificates.get("namespaces") or certificates.get("sharedNamespaces")
-                ),
-            )
-    return found

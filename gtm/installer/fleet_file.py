@@ -10,7 +10,6 @@ from pydantic import Field, ValidationInfo, field_validator, model_validator
 
 from gtm import __version__
 from gtm.identity.ca_file import read_ca_file
-from gtm.manager.settings import NO_COMPILED_LOOP
 from gtm.model.document_base import CoordinatesPart, Label
 from gtm.model.syntax.target_address import canonical_host_name, canonical_ip_or_host_name
 from gtm.runtime.bundled import IMAGE_PREFIX
@@ -40,17 +39,6 @@ class ChartValues(SettingsPart):
     """Values of the chart `gtm-manager`."""
     agent: HelmValues = Field(default_factory=dict)
     """Values of the chart `gtm-cluster-agent`."""
-
-    @field_validator("manager")
-    @classmethod
-    def _reject_compiled_loop(cls, values: HelmValues) -> HelmValues:
-        for role in ("manager", "dns"):
-            section: object = values
-            for key in (role, "settings", "dns"):
-                section = section.get(key) if isinstance(section, dict) else None
-            if isinstance(section, dict) and "compiled_loop" in section:
-                raise ValueError(f"{role}.settings.dns.compiled_loop: {NO_COMPILED_LOOP}")
-        return values
 
 
 class ExistingEtcd(SettingsPart):

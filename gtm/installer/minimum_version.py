@@ -3,7 +3,7 @@
 
 from collections.abc import Collection
 
-from gtm.api.client import ApiClient, ApiUnreachable
+from gtm.api.client import ApiUnreachable
 from gtm.installer.cluster import CommandFailed, InstallError
 from gtm.installer.installation import FleetApplyStage, Installation
 from gtm.model.errors import StoreUnavailable
@@ -41,7 +41,7 @@ async def _ask_managers(installation: Installation) -> list[str]:
     try:
         async with installation.api.connect() as client:
             processes = await client.get("witnesses")
-            clusters = await _clusters_with_old_bootstraps(client)
+            clusters = {row["cluster"] for row in await client.get("gateways") if row.get("old_bootstrap")}
     except (ApiUnreachable, StoreUnavailable, CommandFailed, InstallError) as error:
         installation.progress(f"warning: cannot check the versions of the running processes: {error}")
         return []
@@ -52,16 +52,6 @@ async def _ask_managers(installation: Installation) -> list[str]:
         *(f"{name} ({row['version']})" for name, row in staying.items() if is_too_old(row["version"])),
         *(f"a gateway's bootstrap in {name}" for name in sorted(kept)),
     ]
-
-
-async def _clusters_with_old_bootstraps(client: ApiClient) -> set[str]:
-    gateways = await client.get("gateways")
-    if all("old_bootstrap" in row for row in gateways):
-        return {row["cluster"] for row in gateways if row["old_bootstrap"]}
-    # A manager of the minimum version reports old bootstraps only as risks, which start with the cluster.
-    report = await client.get("doctor")
-    risks = (risk["what"] for risk in (*report["risks"], *report["accepted"]))
-    return {text.partition(":")[0] for text in risks if "an old bootstrap" in text}
 
 
 def _clusters_with_new_bootstraps(installation: Installation) -> Collection[str]:

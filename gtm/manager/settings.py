@@ -39,8 +39,6 @@ from gtm.settings.sections import (
 _MIN_RESPONSE_BYTES = 512
 _PEER_PORT = 5379
 
-NO_COMPILED_LOOP = "is not a setting, because DNS workers have no compiled loop. Delete this key"
-
 
 class CookieSettings(SettingsPart):
     """DNS cookies (RFC 7873). A valid cookie proves that the client's source address is not spoofed."""
@@ -185,13 +183,6 @@ class DnsSettings(SettingsPart):
     """Local addresses, one per address family, from which secondaries are notified and polled. The default
     is an address in `listen`.
     """
-
-    @model_validator(mode="before")
-    @classmethod
-    def _reject_compiled_loop(cls, raw: object) -> object:
-        if isinstance(raw, dict) and "compiled_loop" in raw:
-            raise ValueError(f"compiled_loop: {NO_COMPILED_LOOP}")
-        return raw
 
     @field_validator("notify_source")
     @classmethod

@@ -2,7 +2,7 @@
 """Decides which addresses may call the egress listener and the private TCP ports outside Kubernetes. Pure."""
 
 from functools import lru_cache
-from ipaddress import IPv4Network, IPv6Network, ip_address, ip_network
+from ipaddress import IPv4Network, IPv6Network, ip_network
 
 Network = IPv4Network | IPv6Network
 
@@ -28,11 +28,6 @@ def parse_ranges(text: str) -> tuple[Network, ...]:
         if isinstance(network, IPv6Network) and network.network_address.ipv4_mapped is not None:
             raise ValueError(f"{entry} is IPv4-mapped, and gateways see such callers as IPv4")
     return ranges
-
-
-def is_private(address: str) -> bool:
-    """Return whether every gateway admits this address."""
-    return any(ip_address(address) in network for network in DEFAULT_RANGES)
 
 
 @lru_cache(maxsize=1 << 4)

@@ -4,18 +4,7 @@
 import re
 
 MINIMUM_VERSION = "0.9.0"
-"""The oldest release whose processes and Envoy bootstraps may run beside this one."""
-HEARTBEAT_FEATURES = (
-    "single-active",
-    "single-active-leader",
-    "client-areas",
-    "ingress-checks",
-    "host-owners",
-    "revocations",
-    "probe-checks",
-    "undo-if-broken",
-)
-"""A process of the minimum version turns each of these off while another process does not list it."""
+"""The oldest release whose processes may run beside this one."""
 
 
 def release_of(version: str) -> tuple[int, ...]:

@@ -387,13 +387,9 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     ejected: dict[ServiceName, EndpointCount] = {}
     """By service, the endpoints and peer gateways that outlier detection has ejected (up to 100 services)."""
     old_bootstrap: bool = False
-    """Whether the Envoy's bootstrap is older than the minimum version. Read `is_too_old` instead."""
+    """Whether the Envoy's bootstrap is too old for this release."""
     counts_responses: bool = False
     """Whether the Envoy counts failed calls by service."""
-    needs_restart_to_count: bool = False
-    """An agent of the minimum version sets this instead of `old_bootstrap` for most old bootstraps."""
-    keeps_sessions: bool = False
-    """Whether the Envoy keeps TCP sessions through edits. Only managers of the minimum version read it."""
     logs_handshakes: bool = False
     """Whether the Envoy counts partners' failed TLS handshakes. It must have started with such an agent."""
     backend_traffic: dict[ServiceName, SideTraffic] = {}
@@ -411,10 +407,5 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """The egress and private TCP ports that keep closing connections from outside the private ranges."""
     wasm_can_crash: bool = False
     """Whether a replica's Envoy release can crash when it gets its first Wasm module."""
-
-    @property
-    def is_too_old(self) -> bool:
-        return self.old_bootstrap or self.needs_restart_to_count
-
     denied_services: dict[str, tuple[ServiceName, ...]] = {}
     """By `Denial`, up to 200 services whose calls the gateway itself keeps ending in that way."""

@@ -238,7 +238,6 @@ class ResponseSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     """The responses that a service's callers got from one cluster's gateways, within `window_s`.
 
     The window begins where failures replaced the successes, and the sample exists for as long as they do.
-    Agents of the minimum version also write samples without `is_failing`, which have no use here.
     """
 
     service: ServiceName
@@ -255,8 +254,6 @@ class ResponseSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tr
     """Whether most failures were for other or unknown hosts, and are matched only by their timing."""
     changes: tuple[int, ...] = ()
     """The audit records that affect the service and shortly precede the window, oldest first."""
-    survived_change: int = 0
-    """The newest of `changes` that is no suspect. Only agents of the minimum version list those."""
     is_intended: bool = False
     """Whether the failures follow a change that was marked as a deliberate shutdown."""
 

@@ -122,8 +122,6 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """Up to 50 deleted keys that stay in effect in this process, each with the revision of its deletion."""
     pending_deletion_count: int | msgspec.UnsetType = msgspec.UNSET
     """The total number of those keys."""
-    features: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
-    """Always `HEARTBEAT_FEATURES`. Only processes of the minimum version read it."""
     late_checks: LateChecks | msgspec.UnsetType = msgspec.UNSET
     """Set while the witness's health checks of targets keep starting late."""
     overdue_server_certificates: tuple[OverdueServerCertificate, ...] | msgspec.UnsetType = msgspec.UNSET

@@ -27,7 +27,7 @@ def too_old_gateways(world: World) -> list[tuple[ClusterName, GatewayName]]:
         (cluster, name)
         for cluster in world.gateways.keys() & world.clusters().keys()
         for name, status in world.gateways[cluster].items()
-        if status.is_too_old
+        if status.old_bootstrap
     )
 
 

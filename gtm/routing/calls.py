@@ -41,7 +41,7 @@ def uncounted_clusters(world: World) -> list[ClusterName]:
 def gateways_to_restart(world: World) -> dict[ClusterName, list[str]]:
     """Return the gateways whose bootstrap is too old to count their callers' responses, by cluster."""
     found = {
-        cluster: sorted(name for name, each in gateways.items() if each.connected and each.is_too_old)
+        cluster: sorted(name for name, each in gateways.items() if each.connected and each.old_bootstrap)
         for cluster, gateways in world.gateways.items()
         if world.has_member_agent(cluster)
     }

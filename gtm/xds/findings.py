@@ -21,7 +21,6 @@ class PatchIdentity(NamedTuple):
     envoy_filter_key: DocumentKey
     content: str
     is_rejected: bool
-    fails_requests: bool
     is_unused_restriction: bool
     """Whether the patch may restrict access, and no gateway has the route or filter that it matches."""
 
@@ -36,15 +35,6 @@ def gateway_findings(world: World) -> FindingsByIdentity:
         if trap.error:
             findings[trap.error] = _withheld(trap.error)
     return findings
-
-
-def failing_patches(world: World) -> list[tuple[DocumentKey, Finding]]:
-    """Return the invalid patches that make gateways fail requests, with their EnvoyFilters."""
-    return [
-        (identity.envoy_filter_key, finding)
-        for identity, finding in (_assignment_findings(world) if world.documents_of(EnvoyFilter) else ())
-        if isinstance(identity, PatchIdentity) and identity.fails_requests
-    ]
 
 
 def _assignment_findings(world: World) -> Iterator[tuple[Hashable, Finding]]:
@@ -67,7 +57,7 @@ def _assignment_findings(world: World) -> Iterator[tuple[Hashable, Finding]]:
         only_patch = {"config_patches": (document.spec.config_patches[problem.patch_index],)}
         content = document.spec.model_copy(update=only_patch).model_dump_json()
         yield (
-            PatchIdentity(document.key, content, problem.is_rejected, problem.fails_requests, is_unused),
+            PatchIdentity(document.key, content, problem.is_rejected, is_unused),
             Finding(
                 severity=Severity.ERROR if problem.is_rejected else Severity.WARNING,
                 document=str(document.key),

@@ -84,7 +84,7 @@ def git_upgrade(installation):
 
 
 def agent(installation):
-    installation.pip_install(".[manager]", "./cluster-agents")
+    installation.pip_install(".", "./cluster-agents")
     installation.run("gtm-agent", "--help")
 
 

@@ -168,9 +168,35 @@ class Fleet:
         )
         weight = ("weight", "--weight", "30", "--service", "shop/checkout")
         await self.gtm(old, "override", "set", "us", *weight, "--reason", "canary")
-        await self.gtm(old, "apply", "-f", "-", "--reason", "add a zone", stdin=zone_manifest("192.0.2.1"))
-        await self.gtm(old, "apply", "-f", "-", "--reason", "edit a zone", stdin=zone_manifest("192.0.2.2"))
+        await self.edit_a_zone()
+
+    async def edit_a_zone(self) -> None:
+        """Write a zone twice, so that the last audit record is an edit that a test can roll back."""
+        for reason, address in (("add a zone", "192.0.2.1"), ("edit a zone", "192.0.2.2")):
+            await self.gtm(self.old, "apply", "-f", "-", "--reason", reason, stdin=zone_manifest(address))
         await self.settle()
+
+    async def add_checked_targets(self) -> None:
+        """Add a service with two health checks for each target, and an order of sites for one locality."""
+        backends = {site: self.clusters[site]["backends"][0] for site in ("eu", "us")}
+        checks = [{"name": "web", "protocol": "HTTP", "path": "/healthz"}, {"name": "db", "protocol": "TCP"}]
+        spec = {
+            "hosts": ["checked.shop.example.com"],
+            "targets": [
+                {
+                    "cluster": site,
+                    "address": backend["addresses"][0],
+                    "checks": {check["name"]: {"port": backend["port"]} for check in checks},
+                }
+                for site, backend in backends.items()
+            ],
+            "healthChecks": [check | {"port": 80} for check in checks],
+            "minimumChecks": 1,
+            "routing": {"orderByLocality": {"ap": ["us", "eu"]}},
+        }
+        metadata = {"namespace": "shop", "name": "checked"}
+        manifest = {"apiVersion": "gtm.internal/v1alpha1", "kind": "GlobalService", "metadata": metadata}
+        await self.gtm(self.old, "apply", "-f", "-", stdin=json.dumps(manifest | {"spec": spec}))
 
     def export(self, site: str, *services: dict) -> None:
         """Add services to a cluster's static source."""
@@ -253,7 +279,6 @@ async def notification_settings(directory: Path) -> AsyncIterator[dict]:
 async def old_fleet(directory: Path, old: Release, drain_time_s: int = 0) -> AsyncIterator[Fleet]:
     """Run the fleet in `directory`. The processes' logs remain in its `logs` subdirectory."""
     keys, log = directory / "dnssec", directory / "driver.log"
-    await old.python("-m", "gtm.native.build")
     await old.gtm("dns", "keys", "generate", SIGNED_ZONE, "--keys", keys, "--split")
     async with notification_settings(directory) as notifications:
         with log.open("wb") as stderr:

@@ -99,9 +99,12 @@ async def large_change(fleet: Fleet) -> dict[str, str]:
 
 async def copy_fleet(fleet: Fleet, target: Path) -> dict:
     """Write the fixtures of a fleet, and return the release's own output for them."""
-    await fleet.undo_a_synced_change()
+    await fleet.add_checked_targets()
     async with Load(fleet).running():
-        expected, _ = await asyncio.gather(copy_keys(fleet, target), fleet.write_history())
+        expected, *_ = await asyncio.gather(
+            copy_keys(fleet, target), fleet.undo_a_synced_change(), fleet.write_history()
+        )
+        await fleet.edit_a_zone()
         await fleet.settle(ramps=True)
         await wait_for_records(fleet, "/signals/", "/load/", "notifications/cursors/")
         await wait_for_records(fleet, "timeline/head", "timeline/events/")

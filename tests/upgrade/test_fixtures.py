@@ -76,8 +76,13 @@ def assert_whole(key: str, record, stored: str):
 
 
 def _without_unused(stored: dict) -> dict:
-    """Release 0.8.0 wrote this field of an impairment, but never filled or read it."""
-    return {name: value for name, value in stored.items() if (name, value) != ("missing_receivers", [])}
+    """Drop the fields that releases up to 0.9.0 wrote, but that served only still older processes."""
+    unused = ("features", "keeps_sessions")
+    return {
+        name: value
+        for name, value in stored.items()
+        if name not in unused and (name, value) != ("missing_receivers", [])
+    }
 
 
 @pytest.fixture(params=COMMITS)

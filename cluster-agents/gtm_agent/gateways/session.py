@@ -347,7 +347,6 @@ class GatewaySession:
             old_bootstrap=bool(self.extensions) and not is_supported_bootstrap(self.extensions),
             wasm_can_crash=WASM_CAN_CRASH in self.extensions,
             counts_responses=can_count_attempts(self.extensions),
-            keeps_sessions=bool(self.extensions),
             logs_handshakes=self._client.logs_handshakes,
             workers=self._workers,
             memory_limit_mib=reported_memory_limit_mib(self.extensions),

@@ -193,7 +193,7 @@ class Gateway(NamespacedBase):
 
     @model_validator(mode="after")
     def _move_selectors_to_annotation(self, info: ValidationInfo) -> Self:
-        """Replace the selectors with their result. The minimum version rejects unknown fields in the spec."""
+        """Replace the selectors with their result, which is the form that gtm stores."""
         if info.context == APPLY_CONTEXT:
             try:
                 parse_route_namespaces(self.metadata.annotations.get(ROUTE_NAMESPACES, ""))

@@ -19,7 +19,6 @@ from gtm import __version__
 from gtm.model.errors import FatalError, StaleWrite
 from gtm.model.expiry import CertificateDates
 from gtm.model.process_alert import as_alert
-from gtm.model.release import HEARTBEAT_FEATURES
 from gtm.model.server_certificate import OverdueServerCertificate, merge_by_certificate
 from gtm.model.vote import DroppedDnsAddresses, LateChecks, NetworkPolicyConflict, WitnessHeartbeat
 from gtm.runtime.memory_limit import memory_limit_mib
@@ -196,7 +195,6 @@ class HeartbeatLease:
             connected_round=self.connected_round,
             wall_time_s=round(time.time(), 3),
             version=__version__,
-            features=HEARTBEAT_FEATURES,
             roles=self.roles or UNSET,
             memory_limit_mib=memory_limit_mib() or UNSET,
             identity_from_s=since_s,

@@ -1,42 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds the Clusters outside Kubernetes whose callers may be outside the private ranges.
+"""Finds the Clusters outside Kubernetes whose callers are outside the private ranges.
 
-The resources do not show where a cluster runs or who calls it, so these finders also take agents' reports.
+The resources do not show where a cluster runs or who calls it, so this finder also takes agents' reports.
 """
 
-from collections.abc import Collection, Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 
 from gtm.model.document import Cluster
 from gtm.model.ids import ClusterName
-from gtm.model.private_ranges import PRIVATE_RANGES_ANNOTATION, is_private
-from gtm.model.report import GatewayStatus, ServiceReport
+from gtm.model.private_ranges import PRIVATE_RANGES_ANNOTATION
+from gtm.model.report import GatewayStatus
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.translate.document_set import DocumentSet
-
-
-def is_from_kubernetes(report: ServiceReport) -> bool:
-    return bool(report.export or report.exposure)
-
-
-def find_public_clusters(
-    resources: DocumentSet, addresses_by_cluster: Mapping[ClusterName, Collection[str]]
-) -> Iterator[ClosedAccess]:
-    """Report the clusters whose callers probably have public addresses too, until they list ranges.
-
-    The mapping has the gateway addresses of each cluster that has gtm's gateways and reports no Kubernetes
-    service. A gateway with only an egress listener reports no address.
-    """
-    for name, addresses in sorted(addresses_by_cluster.items()):
-        cluster = resources.clusters.get(name)
-        public = sorted(address for address in addresses if not is_private(address))
-        if cluster and not cluster.private_ranges and (public or not addresses):
-            evidence = f"its gateways are at {', '.join(public)}" if public else "its addresses are unknown"
-            yield _closed_access(
-                cluster,
-                f"{name} reports no Kubernetes service, and {evidence}; outside Kubernetes, "
-                "the egress listener and private TCP ports deny callers with a public address, "
-                "except the gateway's own",
-            )
 
 
 def find_denying_clusters(

@@ -14,11 +14,11 @@ from gtm.xds.resources.listener.tcp_sessions import TCP_SESSIONS
 MARKERS = frozenset(
     {names.INTERNAL_LISTENERS, PUBLIC_LIMIT, LOG_CONTROL, TCP_SESSIONS, names.INLINE_HANDSHAKE_WAIT}
 )
-"""Every bootstrap of the minimum version lists these."""
+"""Every bootstrap since 0.8.0 lists these. The upgrade to 0.9.0 required no new bootstrap."""
 
 
 def is_supported_bootstrap(envoy_extensions: AbstractSet[str]) -> bool:
-    """Return whether the bootstrap is as new as the minimum version's. Load reports are optional."""
+    """Return whether this release can serve an Envoy with this bootstrap. Load reports are optional."""
     return envoy_extensions >= MARKERS and (
         names.SIGNALS not in envoy_extensions or envoy_extensions >= names.LOAD_REPORT_MARKERS
     )

@@ -321,11 +321,6 @@ def _admits(allowed: Tree, port: Tree) -> bool:
 async def test_wrong_values_are_told() -> None:
     for chart, values, told in (
         ("gtm-manager", {}, "site is required"),
-        (
-            "gtm-manager",
-            {**MANAGER, "dns": {"settings": {"dns": {"compiled_loop": "off"}}}},
-            "dns.settings.dns.compiled_loop is not a setting",
-        ),
         ("gtm-manager", {"site": "eu"}, "etcd.endpoints"),
         ("gtm-manager", {**MANAGER, "dsn": {}}, "'dsn' not allowed"),
         ("gtm-manager", {**MANAGER, "listenAddress": "::"}, "/listenAddress"),

@@ -46,7 +46,7 @@ class Sessions:
     async def edit(self, *policies, hosts=("db.example.com",)):
         """Apply the edit, wait until Envoy has finished draining, and return the warnings."""
         changes = {"policies": policies, "services": (tcp_service(DB, port_of(self.mesh), hosts),)}
-        status = Map({"gateway": GatewayStatus(connected=True, keeps_sessions=True)})
+        status = Map({"gateway": GatewayStatus(connected=True)})
         before, after = (
             fleet.world().evolve(gateways=Map(eu=status, us=status))
             for fleet in (self.mesh.fleet, replace(self.mesh.fleet, **changes))

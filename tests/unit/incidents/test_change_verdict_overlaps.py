@@ -125,7 +125,7 @@ def test_a_service_that_is_found_down_later_joins_the_incident_of_its_change(mon
     [
         ({"counts_responses": True}, Verdict.PASSED, "healthy"),
         ({"connected": False}, Verdict.PASSED, "healthy"),
-        ({"needs_restart_to_count": True}, UnknownCause.UNMEASURED, "degraded"),
+        ({"old_bootstrap": True}, UnknownCause.UNMEASURED, "degraded"),
         ({}, UnknownCause.UNMEASURED, "healthy"),
     ],
 )

@@ -236,7 +236,6 @@ def test_the_manual_lists_every_cause():
     documented = {line.split("`")[1] for line in section.splitlines() if line.startswith("| `")}
     # The tests in tests/unit/policy/closed_access have the resources for these causes.
     others = {"unlisted-ports", "any-identity", "service-claims", "gateway-connections"}
-    others.add("invalid-filter")  # in tests/integration/manager/test_upgrade_check.py
     assert documented == {*CASES, *REJECTED_WHEN_NEW, *others} >= DENIALS_BY_CAUSE.keys()
 
 

@@ -36,9 +36,8 @@ def test_a_development_build_counts_as_its_release(version, count):
     assert len(incidents(with_version(fleet(), "eu", version))) == count
 
 
-@pytest.mark.parametrize("field", ["old_bootstrap", "needs_restart_to_count"])
-def test_processes_and_bootstraps_share_one_incident(field):
-    (incident,) = incidents(with_gateway(with_version(fleet(), "eu", "0.7.0"), "us", **{field: True}))
+def test_processes_and_bootstraps_share_one_incident():
+    (incident,) = incidents(with_gateway(with_version(fleet(), "eu", "0.7.0"), "us", old_bootstrap=True))
     assert incident.severity is IncidentSeverity.CRITICAL
     assert incident.summary.endswith("eu (0.7.0), the bootstrap of gateway us/gw")
     assert incident.clusters == ("eu", "us")

@@ -13,27 +13,14 @@ from gtm.installer.installation import FleetApplyStage
 from gtm.installer.minimum_version import check_minimum_version
 from tests.unit.installer.test_plan import live_installation
 
-OLD_BOOTSTRAP_RISKS = [
-    "vms: gateway gw has an old bootstrap, so its requests wait on a frozen peer",
-    (
-        "vms: a change that makes calls fail with 403 or 404 opens no incident and is not undone, "
-        "because these gateways have an old bootstrap: gw"
-    ),
-]
-"""As a manager of the minimum version words them."""
 
-
-def installation_with(versions=None, gateways=(), doctor=None, **flags):
+def installation_with(versions=None, gateways=(), **flags):
     versions = dict.fromkeys(("eu", "us", "vms"), "0.9.0.dev0") | (versions or {})
     rows = [
         {"name": name, "site": name, "version": version, "heartbeat": True, "stale": False}
         for name, version in versions.items()
     ]
-    responses = {
-        "witnesses": rows,
-        "gateways": gateways,
-        "doctor": {"risks": [], "accepted": []} | (doctor or {}),
-    }
+    responses = {"witnesses": rows, "gateways": gateways}
 
     async def get(path):
         return responses[path]
@@ -46,9 +33,9 @@ def installation_with(versions=None, gateways=(), doctor=None, **flags):
 
 
 async def test_an_old_process_stops_the_run_even_if_it_is_forced():
-    await check_minimum_version(installation_with())
-    with pytest.raises(InstallError, match=r"vms \(0\.7\.0\)\. Nothing was changed"):
-        await check_minimum_version(installation_with({"vms": "0.7.0"}, force=True))
+    await check_minimum_version(installation_with({"us": "0.10.0.dev0"}))
+    with pytest.raises(InstallError, match=r"vms \(0\.8\.0\)\. Nothing was changed"):
+        await check_minimum_version(installation_with({"vms": "0.8.0"}, force=True))
 
 
 async def test_silent_managers_stop_the_run_only_if_the_charts_are_old():
@@ -57,7 +44,7 @@ async def test_silent_managers_stop_the_run_only_if_the_charts_are_old():
 
     installation = replace(live_installation(), api=SimpleNamespace(connect=connect))
     await check_minimum_version(installation)
-    installation.state_by_cluster["us"].workload_versions = frozenset({"0.7.0"})
+    installation.state_by_cluster["us"].workload_versions = frozenset({"0.8.0"})
     with pytest.raises(InstallError, match="the charts in us"):
         await check_minimum_version(installation)
 
@@ -77,18 +64,8 @@ async def test_an_old_bootstrap_stops_a_run_that_does_not_replace_it(cluster, st
         await check_minimum_version(installation)
 
 
-@pytest.mark.parametrize("section", ["risks", "accepted"])
-@pytest.mark.parametrize("risk", OLD_BOOTSTRAP_RISKS)
-async def test_a_manager_of_the_minimum_version_reports_old_bootstraps_as_risks(section, risk):
-    await check_minimum_version(installation_with(gateways=[{"cluster": "vms"}]))
-    with pytest.raises(InstallError, match="bootstrap in vms"):
-        await check_minimum_version(
-            installation_with(gateways=[{"cluster": "vms"}], doctor={section: [{"what": risk}]})
-        )
-
-
 async def test_a_repair_or_the_removal_of_the_old_cluster_goes_on(capsys):
-    old = installation_with({"vms": "0.7.0"})
+    old = installation_with({"vms": "0.8.0"})
     await check_minimum_version(replace(old, pending_removals=[SimpleNamespace(name="vms")]))
     await check_minimum_version(replace(old, must_restore_quorum=True))
     await check_minimum_version(replace(old, is_gitops=True))

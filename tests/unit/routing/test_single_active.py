@@ -130,7 +130,7 @@ async def test_two_serving_clusters_reject_even_a_forced_change(fleet):
     [
         (keys.heartbeat("us"), WitnessHeartbeat(instance="old", sequence=1, version="0.7.0")),
         (keys.gateway_status("us", "gw"), GatewayStatus(connected=False, old_bootstrap=True)),
-        (keys.gateway_status("us", "gw"), GatewayStatus(connected=True, needs_restart_to_count=True)),
+        (keys.gateway_status("us", "gw"), GatewayStatus(connected=True, old_bootstrap=True)),
     ],
 )
 async def test_anything_too_old_rejects_the_setting_but_no_other_change(fleet, key, record):

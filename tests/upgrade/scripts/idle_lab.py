@@ -33,7 +33,7 @@ class IdleLab(lab_module.Lab):
         """Send no requests."""
 
     def pids(self):
-        return {name: process.marked_pids(self._token, name) for name in self.processes.specs}
+        return {name: process.lab_process_pids(self._token, name) for name in self.processes.specs}
 
 
 async def main():

@@ -20,7 +20,7 @@ from pathlib import Path
 import structlog
 import yaml
 
-from gtm.federation.ca.authority import Authority
+from gtm.identity.ca.authority import Authority
 from gtm.lab import lab as lab_module
 from gtm.lab import process
 
@@ -28,10 +28,10 @@ CENTURY_S = 100 * 365 * 86400
 write_lab = lab_module.write_lab
 
 
-def write_patient_lab(folder, topology, **options):
+def write_patient_lab(paths, topology, **options):
     """Relax the demo's short timeouts, so that a busy machine does not look like a failed cluster."""
-    write_lab(folder, topology, **options)
-    for path in (folder.root / "config").glob("*.yaml"):
+    write_lab(paths, topology, **options)
+    for path in (paths.root / "config").glob("*.yaml"):
         settings = yaml.safe_load(path.read_text())
         for service in settings.get("services", ()):
             service["probe"] |= {"interval": "3s", "timeout": "2900ms", "rise": 1, "fall": 10}
@@ -64,7 +64,7 @@ class Lab(lab_module.Lab):
         self.processes.start = start_with_drain_time
 
     def pids(self):
-        return {name: process.marked_pids(self._token, name) for name in self.processes.specs}
+        return {name: process.lab_process_pids(self._token, name) for name in self.processes.specs}
 
 
 def with_short_names(fields):
@@ -85,7 +85,7 @@ async def main():
         respond(
             {
                 "topology": asdict(lab.topology, dict_factory=with_short_names),
-                "data": lab.folder.data,
+                "data": lab.paths.data_dir,
                 "pids": lab.pids(),
             }
         )
@@ -106,5 +106,5 @@ if __name__ == "__main__":
     }
     structlog.configure(logger_factory=structlog.PrintLoggerFactory(sys.stderr))
     lab_module.write_lab = write_patient_lab
-    lab_module.READY_S, process.STOP_GRACE_S = 300.0, 60.0
+    process.STOP_GRACE_S = 60.0
     asyncio.run(main())

@@ -188,9 +188,6 @@ localhost
   "identity" $identity
   "log" (dict "level" "info" "json" true) -}}
 {{- $given := deepCopy (get $values .role).settings -}}
-{{- if hasKey ($given.dns | default dict) "compiled_loop" -}}
-  {{- fail (printf "%s.settings.dns.compiled_loop is not a setting, because DNS workers have no compiled loop. Delete this key" .role) -}}
-{{- end -}}
 {{ toYaml (mustMergeOverwrite $common $own $given) }}
 {{- end }}
 

@@ -125,8 +125,8 @@ async def _with_upgrade_check(client: ApiClient, analysis: _Analysis, text: str 
         *(loaded.locate(finding) for finding in loaded.findings if finding.severity is Severity.ERROR),
         *(loaded.locate(replace(as_finding(closed, Severity.ERROR), rule=rule)) for closed in found),
     ]
-    kept = [finding for finding in analysis.findings if finding.rule != rule]
-    unique = {str(finding): finding for finding in (*kept, *added)}
+    # An upgraded manager warns of the same closures. Each error replaces its warning.
+    unique = {str(replace(each, severity=Severity.ERROR)): each for each in (*analysis.findings, *added)}
     return replace(
         analysis,
         rules=analysis.rules | describe_rules([closed_access]),

@@ -55,7 +55,7 @@ async def test_a_resource_from_the_file_of_gtm_up_is_rejected():
 async def test_the_response_says_at_once_what_the_managers_cannot_watch():
     records = {
         keys.heartbeat("eu"): WitnessHeartbeat(instance="eu", sequence=1),
-        keys.gateway_status("eu", "gw"): GatewayStatus(connected=True, needs_restart_to_count=True),
+        keys.gateway_status("eu", "gw"): GatewayStatus(connected=True, old_bootstrap=True),
     }
     async with memory_api(CLUSTER) as (client, backend):
         body = {"text": service(80).model_dump_json(by_alias=True, exclude_none=True), "undo_if_broken": True}
