@@ -49,8 +49,7 @@ async def test_the_documented_python_api_keeps_working():
     old, script = old_release(PREVIOUS), SCRIPTS / "python_api.py"
     page = (old.root / "docs/reference/python-api.md").read_text()
     names = json.dumps(re.findall(r"^\| `(gtm\.[\w.]+)`", page, re.MULTILINE))
-    # The variable hides that release's undocumented old names.
-    released = (await old.python(script, stdin=names, NO_GTM_ALIASES="1")).json()
+    released = (await old.python(script, stdin=names)).json()
     current = (await CURRENT.python(script, stdin=names)).json()
 
     assert released["compute_plan"][0] == ["world", "POSITIONAL_OR_KEYWORD", True]

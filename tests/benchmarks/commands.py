@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """CPU time of the commands and API routes that read the fleet or change one resource, by fleet size.
 
-    python -m tests.benchmarks.commands [--services 10 300 3000] [--only apply doctor] [--release 0.8.0]
+    python -m tests.benchmarks.commands [--services 10 300 3000] [--only apply doctor] [--release 0.9.0]
 
 etcd, the manager and the commands are real. Every service runs in all three clusters. The agents are
 simulated: they send heartbeats, answer probes and receive their assignments. The manager's time lasts until
@@ -254,7 +254,7 @@ def _cell(cost: Cost | None) -> str:
 
 def ratios() -> dict[str, float]:
     small, _, large = table(SIZES, CURRENT, None)
-    (old,) = table(SIZES[-1:], old_release("0.8.0"), ("doctor", "whatif"))
+    (old,) = table(SIZES[-1:], old_release(), ("doctor", "whatif"))
     return {
         "commands_apply": large["apply"].manager_s / small["apply"].manager_s,
         **{f"commands_{row}": large[row].manager_s / old[row].manager_s for row in old},

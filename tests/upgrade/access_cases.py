@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """One set of resources for each safe default, with and without its fix, and the callers that each admits.
 
-Only eu has endpoints, so the calls at the gateways of us and ap cross clusters.
+Only eu has endpoints, so the calls at the gateways of us and ap cross clusters. A default that the previous
+release has too gives the same access before and after the upgrade. A new default uses `CLOSES`.
 """
 
 from dataclasses import dataclass, field
@@ -11,7 +12,7 @@ from pathlib import Path
 from tests.integration.gateways.test_security import Issuer
 
 ZONE = "apps.example.com"
-SITES, HOME, AWAY = ("eu", "us", "ap"), ("eu",), ("us", "ap")
+SITES, HOME = ("eu", "us", "ap"), ("eu",)
 LISTED_RANGE, LISTED, UNLISTED = "127.9.0.0/16", "127.9.0.1", "127.8.0.1"
 GATEWAYS_RANGE = "127.0.0.0/16"
 PUBLIC, EGRESS = "public", "egress"
@@ -33,11 +34,9 @@ class Access(Enum):
     OPEN = (True, True)
     CLOSED = (False, False)
     CLOSES = (True, False)
-    OPENS = (False, True)
-    """The resource admits the caller, and the previous release denied it only in another cluster."""
 
 
-OPEN, CLOSED, CLOSES, OPENS = Access
+OPEN, CLOSED, CLOSES = Access
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -133,8 +132,8 @@ def further_port(case: Case) -> None:
     fix = {"public_ports": "9090"} if case.is_fixed else {}
     case.finding = case.add("GlobalService", spec, **fix), "gtm.internal/public-ports"
     case.expect(PUBLIC, SITES, OPEN, OPEN)
-    case.expect(PUBLIC, SITES, CLOSES, OPEN, port=9090, server="rpc")
-    case.expect(PUBLIC, SITES, CLOSES, CLOSES, port=9091, server="admin")
+    case.expect(PUBLIC, SITES, CLOSED, OPEN, port=9090, server="rpc")
+    case.expect(PUBLIC, SITES, CLOSED, CLOSED, port=9091, server="admin")
     case.expect(EGRESS, SITES, OPEN, OPEN, port=9091, server="admin")
 
 
@@ -151,7 +150,7 @@ def private_route(case: Case, web_path: str = "/web") -> None:
         "list `mesh` and a Gateway",
     )
     case.expect(PUBLIC, SITES, OPEN, OPEN, path=web_path)
-    case.expect(PUBLIC, SITES, CLOSES, OPEN, path="/cart", server="cart")
+    case.expect(PUBLIC, SITES, CLOSED, OPEN, path="/cart", server="cart")
     case.expect(EGRESS, SITES, OPEN, OPEN, path="/cart", server="cart")
     case.expect(PUBLIC, SITES, CLOSED, CLOSED, host=f"cart.{case.namespace}.global", server="cart")
 
@@ -168,13 +167,13 @@ def path_rule(case: Case) -> None:
     for listener in (PUBLIC, EGRESS):
         case.expect(listener, SITES, OPEN, OPEN, path="/api/a%2Fb")
         case.expect(listener, SITES, CLOSED, CLOSED, path="/admin")
-        case.expect(listener, SITES, CLOSES, CLOSES, path="//admin")
+        case.expect(listener, SITES, CLOSED, CLOSED, path="//admin")
 
 
 def workloads(case: Case) -> None:
     case.add_web()
     case.finding = case.allow({"namespaces": ["billing"]}, "eu", "us"), "/gtm/gateway/"
-    case.expect(EGRESS, HOME, CLOSES, OPEN)
+    case.expect(EGRESS, HOME, CLOSED, OPEN)
     case.expect(EGRESS, ("us",), CLOSED, OPEN)
     case.expect(EGRESS, ("ap",), CLOSED, CLOSED)
     case.expect(PUBLIC, SITES, CLOSED, CLOSED)
@@ -182,13 +181,11 @@ def workloads(case: Case) -> None:
 
 def _expect_listed_only(case: Case, listener: str | int, *, is_public: bool) -> None:
     """A rule for the gateways admits all local callers, but no external client."""
-    case.expect(listener, HOME, OPEN, OPEN, source=LISTED)
-    case.expect(listener, AWAY, OPENS, OPEN, source=LISTED)
+    case.expect(listener, SITES, OPEN, OPEN, source=LISTED)
     if is_public:
         case.expect(listener, SITES, CLOSED, CLOSED)
     else:
-        case.expect(listener, HOME, CLOSES, OPEN)
-        case.expect(listener, AWAY, CLOSED, OPEN)
+        case.expect(listener, SITES, CLOSED, OPEN)
 
 
 def ip_blocks(case: Case) -> None:
@@ -204,8 +201,8 @@ def gateway_range(case: Case) -> None:
         case.allow({"ipBlocks": [GATEWAYS_RANGE, LISTED_RANGE]}, accept_closed="caller-address")
     else:
         case.finding = case.allow({"ipBlocks": [GATEWAYS_RANGE]}), "list the callers' ranges"
-    case.expect(EGRESS, SITES, CLOSES, OPEN, source=LISTED)
-    case.expect(EGRESS, SITES, CLOSES, CLOSES)
+    case.expect(EGRESS, SITES, CLOSED, OPEN, source=LISTED)
+    case.expect(EGRESS, SITES, CLOSED, CLOSED)
     case.expect(PUBLIC, SITES, CLOSED, OPEN, source=LISTED)
     case.expect(PUBLIC, SITES, CLOSED, CLOSED)
 
@@ -223,21 +220,18 @@ def private_tcp(case: Case) -> None:
 
 
 def external_tls(case: Case) -> None:
-    host, server = f"{case.namespace}.example.org", "tls" if case.is_fixed else "plaintext"
+    """The previous release rejects a rule whose TLS gateways cannot originate, so both cases are valid."""
+    host = f"{case.namespace}.example.org"
     entry = {
         "hosts": [host],
-        "ports": [
-            {"number": 80, "name": "http", "protocol": "HTTP", "targetPort": case.server_ports[server]}
-        ],
+        "ports": [{"number": 80, "name": "http", "protocol": "HTTP", "targetPort": case.server_ports["tls"]}],
         "resolution": "STATIC",
         "endpoints": [{"address": "127.0.0.1"}],
     }
     case.add("ServiceEntry", entry)
-    fixed = {"mode": "SIMPLE", "sni": "web.shop.example.com", "caCertificates": str(case.trust_bundle)}
-    policy = {"tls": fixed if case.is_fixed else {"mode": "ISTIO_MUTUAL"}}
-    case.finding = case.add("DestinationRule", {"host": host, "trafficPolicy": policy}), "SIMPLE"
-    case.expect(EGRESS, SITES, CLOSED, OPEN, host=host, server="tls")
-    case.expect(EGRESS, SITES, CLOSES, CLOSED, host=host, server="plaintext")
+    tls = {"mode": "SIMPLE", "sni": "web.shop.example.com", "caCertificates": str(case.trust_bundle)}
+    case.add("DestinationRule", {"host": host, "trafficPolicy": {"tls": tls}})
+    case.expect(EGRESS, SITES, OPEN, OPEN, host=host, server="tls")
 
 
 def _require_token(case: Case, unfixed: dict, **annotations: str) -> None:
@@ -256,15 +250,13 @@ def forwarded_token(case: Case) -> None:
     _require_token(case, {})
     case.expect(EGRESS, SITES, CLOSED, CLOSED, token=Issuer(_ISSUER.name).token())
     for listener in (PUBLIC, EGRESS):
-        case.expect(listener, HOME, OPEN, OPEN, path="/token", token=_ISSUER.token())
-        case.expect(listener, AWAY, OPENS, OPEN, path="/token", token=_ISSUER.token())
+        case.expect(listener, SITES, OPEN, OPEN, path="/token", token=_ISSUER.token())
 
 
 def removed_token(case: Case) -> None:
     _require_token(case, {"forwardOriginalToken": False}, removed_tokens=_ISSUER.name)
     for listener in (PUBLIC, EGRESS):
-        case.expect(listener, HOME, CLOSES, OPEN, path="/token", token=_ISSUER.token())
-        case.expect(listener, AWAY, CLOSED, OPEN, path="/token", token=_ISSUER.token())
+        case.expect(listener, SITES, CLOSED, OPEN, path="/token", token=_ISSUER.token())
 
 
 def selector(case: Case, web_path: str = "/web") -> None:
@@ -288,8 +280,8 @@ def selector(case: Case, web_path: str = "/web") -> None:
         }
         case.add("HTTPRoute", route, name, namespace)
     case.expect(PUBLIC, SITES, OPEN, OPEN, path=web_path)
-    case.expect(PUBLIC, SITES, CLOSES, OPEN, path="/blog", server="blog")
-    case.expect(PUBLIC, SITES, CLOSES, CLOSES, path="/cart", server="cart")
+    case.expect(PUBLIC, SITES, CLOSED, OPEN, path="/blog", server="blog")
+    case.expect(PUBLIC, SITES, CLOSED, CLOSED, path="/cart", server="cart")
 
 
 def selector_and_default(case: Case) -> None:
@@ -303,7 +295,7 @@ def residency(case: Case) -> None:
     for listener in (PUBLIC, EGRESS):
         case.expect(listener, HOME, OPEN, OPEN)
         case.expect(listener, ("us",), CLOSED, CLOSED)
-        case.expect(listener, ("ap",), CLOSES, OPEN)
+        case.expect(listener, ("ap",), CLOSED, OPEN)
 
 
 BUILDERS = (

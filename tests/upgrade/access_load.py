@@ -22,7 +22,7 @@ from tests.upgrade.load import REQUEST_S
 from tests.upgrade.release import DEADLINE_S
 
 _PAUSE_S = 0.02
-_HTTP_SERVERS = ("web", "rpc", "admin", "cart", "blog", "plaintext", "tls")
+_HTTP_SERVERS = ("web", "rpc", "admin", "cart", "blog", "tls")
 
 
 async def _respond(name: str, request: web.BaseRequest) -> web.Response:

@@ -184,6 +184,7 @@ async def main(target: Path, old: Release) -> None:
     with tempfile.TemporaryDirectory() as directory:
         async with old_fleet(Path(directory), old) as fleet:
             write_json(target / "expected.json", await copy_fleet(fleet, target))
+    await old.python(SCRIPTS / "agent_state.py", target / "agent-state", target / "state" / "agent-eu")
     with tempfile.TemporaryDirectory() as directory:
         await copy_standalone(old, Path(directory), target / "standalone")
     await copy_installation(old, target / "installation")

@@ -55,6 +55,7 @@ from tests.upgrade.standalone import gtm_up
 EDITED_ZONE = "config/dnszone/_/edited"
 since_0_2_0 = pytest.mark.parametrize("release", list(COMMITS)[1:])
 since_0_3_0 = pytest.mark.parametrize("release", list(COMMITS)[2:])
+since_0_8_0 = pytest.mark.parametrize("release", list(COMMITS)[7:])
 
 
 def assert_contains(found, wanted, path=""):
@@ -154,8 +155,8 @@ def test_every_etcd_record_decodes_whole(records):
             assert_whole(key, codec.decode(key, stored.encode()), stored)
 
 
-async def test_the_version_that_0_8_0_rolled_back_stays_rejected():
-    records = json.loads((FIXTURES / "0.8.0" / "etcd.json").read_text())
+@since_0_8_0
+async def test_a_version_that_was_rolled_back_stays_rejected(records):
     store = MemoryStore()
     await store.commit([], [Put(key, value.encode()) for key, value in records.items() if "undo/" in key])
 
@@ -165,12 +166,13 @@ async def test_the_version_that_0_8_0_rolled_back_stays_rejected():
         return await check_undone_versions(store, World(), load_documents(json.dumps(zone))[0])
 
     (rejection,) = await rejections("192.0.2.2")
-    assert "this version was rolled back (audit record 3)" in rejection
+    assert "this version was rolled back (audit record " in rejection
     assert await rejections("192.0.2.3") == []
 
 
-def test_an_agent_remembers_the_site_nodes_that_0_8_0_saved():
-    directory = FIXTURES / "0.8.0" / "state" / "agent-eu"
+@since_0_8_0
+def test_an_agent_remembers_the_saved_site_nodes(release):
+    directory = FIXTURES / release / "state" / "agent-eu"
     settings = AgentSettings.model_construct(cluster="eu", state_dir=directory)
     saved = json.loads((directory / "site-nodes.json").read_text())
     assert SiteNodes(settings).addresses == set(saved) != set()

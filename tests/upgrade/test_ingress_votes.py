@@ -34,7 +34,7 @@ async def healthy_for_old_planner(fleet):
 
 async def votes_of_old_witness(records, *phases):
     stdin = json.dumps({"records": records, "phases": phases})
-    return (await old_release("0.8.0").python(SCRIPTS / "ingress_witness.py", stdin=stdin)).json()
+    return (await old_release().python(SCRIPTS / "ingress_witness.py", stdin=stdin)).json()
 
 
 def passes(votes):
