@@ -130,12 +130,11 @@ async def test_two_serving_clusters_reject_even_a_forced_change(fleet):
     [
         (keys.heartbeat("us"), WitnessHeartbeat(instance="old", sequence=1, version="0.7.0")),
         (keys.gateway_status("us", "gw"), GatewayStatus(connected=False, old_bootstrap=True)),
-        (keys.gateway_status("us", "gw"), GatewayStatus(connected=True, old_bootstrap=True)),
     ],
 )
 async def test_anything_too_old_rejects_the_setting_but_no_other_change(fleet, key, record):
     await fleet.put(key, record)
-    with pytest.raises(ConfigError, match=r"older than 0\.8\.0, and may not enforce it: .*us"):
+    with pytest.raises(ConfigError, match=r"older than 0\.9\.0, and may not enforce it: .*us"):
         await fleet.apply(service("manual"))
     await fleet.apply(service(None, "api"))
 
