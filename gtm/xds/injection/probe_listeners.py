@@ -5,6 +5,7 @@ They bypass the service's policies, so each one forwards only one method and pat
 """
 
 from gtm.xds.injection.config import AppProbeTarget, Manifest
+from gtm.xds.resources.vouched_headers import CLIENT_ADDRESS_HEADER, untrusted_pattern
 
 _TYPES = "type.googleapis.com/envoy.extensions"
 _HTTP_OPTIONS = "envoy.extensions.upstreams.http.v3.HttpProtocolOptions"
@@ -31,12 +32,22 @@ def probe_listener(pod_ip: str, listener_port: int, target: AppProbeTarget) -> M
     if target.kind in ("http", "https"):
         script = {"default_source_code": {"inline_string": _DROP_BODY_SCRIPT}}
         filters.append(_extension("filters.http.lua", "Lua", script))
+    removal = {"remove_on_match": {"key_matcher": {"safe_regex": {"regex": untrusted_pattern([])}}}}
     manager = {
         "stat_prefix": "probes",
         "route_config": {
             "virtual_hosts": [{"name": name, "domains": ["*"], "routes": routes}],
-            "request_headers_to_remove": ["x-gtm-caller", "x-forwarded-client-cert", "x-forwarded-proto"],
+            "request_headers_to_remove": [
+                CLIENT_ADDRESS_HEADER,
+                "x-forwarded-client-cert",
+                "x-forwarded-proto",
+            ],
         },
+        "early_header_mutation_extensions": [
+            _extension(
+                "http.early_header_mutation.header_mutation", "HeaderMutation", {"mutations": [removal]}
+            )
+        ],
         "http_filters": [*filters, _extension("filters.http.router", "Router", {})],
     }
     network_filter = _extension("filters.network.http_connection_manager", "HttpConnectionManager", manager)

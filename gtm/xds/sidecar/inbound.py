@@ -11,7 +11,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from envoy.config.cluster.v3 import cluster_pb2
 from envoy.config.core.v3 import base_pb2, protocol_pb2
 from envoy.config.listener.v3 import listener_components_pb2, listener_pb2
+from envoy.config.route.v3 import route_components_pb2
+from envoy.extensions.filters.http.header_mutation.v3 import header_mutation_pb2
 from envoy.extensions.filters.listener.tls_inspector.v3 import tls_inspector_pb2
+from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 from envoy.service.discovery.v3 import discovery_pb2
 
@@ -20,6 +23,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.security import ServiceSecurity
 from gtm.model.sidecar import InboundPort
 from gtm.xds.resource import CLUSTER, LISTENER, SIDECAR, Resource, make_resource
+from gtm.xds.resources import vouched_headers
 from gtm.xds.resources.cluster.circuit_breakers import default_circuit_breakers
 from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.http_filters import jwt_authn_rbac, policy_bypass, token_removal
@@ -28,6 +32,7 @@ from gtm.xds.resources.listener.workload_identity import PEER_HEADER, record_sid
 from gtm.xds.resources.names import (
     AUTHORIZED_ALPN,
     CALLER_METADATA,
+    HOPS_HEADER,
     SERVICE_HEADER,
     WORKLOAD_HEADER,
     WORKLOAD_KEY,
@@ -40,6 +45,7 @@ from gtm.xds.sidecar.authorization import SidecarTrustedIdentities
 from gtm.xds.sidecar.node import DEFAULT_INBOUND
 
 _OVERWRITE = base_pb2.HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD
+_DIRECT_CALLERS_FILTER = "gtm.direct_callers"
 
 
 def build_inbound(
@@ -186,7 +192,9 @@ def tcp_filters(
 def _http_filter(
     route_config_name: str, port: InboundPort, trust: SidecarTrustedIdentities
 ) -> listener_components_pb2.Filter:
-    filters = jwt_authn_rbac.build_auth_filters([port.security], is_last_hop=True)
+    no_changes = pack(header_mutation_pb2.HeaderMutation())
+    filters = [hcm_pb2.HttpFilter(name=_DIRECT_CALLERS_FILTER, typed_config=no_changes, disabled=True)]
+    filters += jwt_authn_rbac.build_auth_filters([port.security], is_last_hop=True)
     filters += token_removal.build_removal_filters(port.security.jwt_issuers)
     manager = http.connection_manager(route_config_name, filters)
     # Path policies must see the path as the application will interpret it.
@@ -197,6 +205,7 @@ def _http_filter(
     manager.http1_safe_max_connection_duration = True
     manager.forward_client_cert_details = manager.SANITIZE_SET
     manager.set_current_client_cert_details.uri = True
+    vouched_headers.remove_unusual_spellings(manager, keeps_caller=True)
     record_sidecar_caller(manager, trust.gateway_spiffe_id, trust.trust_domain)
     return http.manager_filter(manager)
 
@@ -207,6 +216,7 @@ def build_routes(
     proxied, direct = http.route_to(envoy_cluster_name), http.route_to(envoy_cluster_name)
     peer = proxied.match.headers.add(name=PEER_HEADER)
     peer.string_match.exact = f"peer={trust.gateway_spiffe_id}"
+    _remove_vouched_headers(direct, port.security)
     caller = f"%DYNAMIC_METADATA({CALLER_METADATA}:{WORKLOAD_KEY})%"
     for route, security in (
         (proxied, authorization.for_gateway_requests(port, trust)),
@@ -217,3 +227,21 @@ def build_routes(
         route.request_headers_to_add.append(header_value_option(WORKLOAD_HEADER, caller, _OVERWRITE))
     rejections = [policy_bypass.tunnel_rejection()] if port.security.has_any_policy else []
     return http.route_configuration(route_config_name, [*rejections, proxied, direct])
+
+
+def _remove_vouched_headers(route: route_components_pb2.Route, security: ServiceSecurity) -> None:
+    """Remove the headers that only a gateway or a verified token may set, before the policies read them."""
+    from_tokens = [
+        name
+        for issuer in security.jwt_issuers
+        for name in (issuer.payload_header, *(header for header, _ in issuer.header_claim_pairs))
+        if name
+    ]
+    config = header_mutation_pb2.HeaderMutationPerRoute()
+    config.mutations.request_mutations.extend(
+        [
+            vouched_headers.removal(vouched_headers.untrusted_pattern([HOPS_HEADER, PEER_HEADER])),
+            vouched_headers.removal_of_spellings([vouched_headers.CLIENT_ADDRESS_HEADER, *from_tokens]),
+        ]
+    )
+    route.typed_per_filter_config[_DIRECT_CALLERS_FILTER].CopyFrom(pack(config))

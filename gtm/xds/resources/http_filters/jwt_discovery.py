@@ -44,6 +44,7 @@ from gtm.xds.resources.http_filters.local_ratelimit import LIMIT_FILTER
 from gtm.xds.resources.http_filters.rbac_rewrites import RouteOrWeightedCluster
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.proto import ads_config_source, pack
+from gtm.xds.resources.vouched_headers import removal_of_spellings
 
 _SET_PREFIX = f"{JWT_FILTER} "
 _HEADERS_FILTER = f"{JWT_FILTER}.headers"
@@ -219,8 +220,8 @@ def _internal_header_for(output_header_name: str) -> str:
 def _move_claims_to_headers(output_header_names: Sequence[str]) -> header_mutation_pb2.HeaderMutationPerRoute:
     config = header_mutation_pb2.HeaderMutationPerRoute()
     steps = config.mutations.request_mutations
+    steps.append(removal_of_spellings(output_header_names))
     for name in output_header_names:
-        steps.add(remove=name)
         option = steps.add().append
         option.header.key, option.header.value = name, f"%REQ({_internal_header_for(name)})%"
         option.append_action = HeaderValueOption.OVERWRITE_IF_EXISTS_OR_ADD

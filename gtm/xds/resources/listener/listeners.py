@@ -15,11 +15,11 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import http_con
 from envoy.extensions.http.early_header_mutation.header_mutation.v3 import header_mutation_pb2
 
 from gtm.model.document.federation import federated_server_name
-from gtm.model.document.istio.http_route_fields import RESERVED_HEADER_PREFIX
 from gtm.model.ids import ClusterName
 from gtm.model.security import ServiceSecurity
 from gtm.model.telemetry import FleetTelemetry
 from gtm.xds.resource import LISTENER, Resource, make_resource
+from gtm.xds.resources import vouched_headers
 from gtm.xds.resources.cluster.endpoints import socket_address
 from gtm.xds.resources.federation import Partner
 from gtm.xds.resources.http_filters import table
@@ -28,6 +28,8 @@ from gtm.xds.resources.listener import http_limits, upgrades
 from gtm.xds.resources.listener.local_replies import build_local_reply_config, explain_rejections
 from gtm.xds.resources.names import (
     CALLER_HEADER,
+    HOPS_HEADER,
+    PARTNER_CALL_HEADER,
     PLAINTEXT_MARK,
     SERVICE_HEADER,
     SOURCE_HEADER,
@@ -104,7 +106,6 @@ def _plaintext_manager(context: SharedChainContext) -> hcm_pb2.HttpConnectionMan
     manager.use_remote_address.value = True
     manager.normalize_path.value = True
     config = header_mutation_pb2.HeaderMutation()
-    config.mutations.add().remove_on_match.key_matcher.prefix = RESERVED_HEADER_PREFIX
     config.mutations.add(remove=CALLER_HEADER)
     headers = {
         SERVICE_HEADER: _AUTHORITY,
@@ -224,8 +225,22 @@ def _connection_manager(context: SharedChainContext) -> hcm_pb2.HttpConnectionMa
         manager.common_http_protocol_options.max_headers_count.value = http_limits.MAX_CALLER_HEADERS
     window = http_limits.PUBLIC_WINDOW if is_public else http_limits.LOCAL_WINDOW
     http_limits.set_flow_control_windows(manager.http2_protocol_options, window)
+    _remove_vouched_headers(manager, context)
     table.configure_manager(manager, context)
     return manager
+
+
+def _remove_vouched_headers(manager: hcm_pb2.HttpConnectionManager, context: SharedChainContext) -> None:
+    """Keep only those of gtm's headers that the filter chain's callers may set."""
+    if context.listener is not ListenerName.INGRESS:
+        vouched_headers.remove_untrusted(manager, [HOPS_HEADER])
+    elif context.ingress_chain is IngressCallerKind.PLAINTEXT:
+        vouched_headers.remove_untrusted(manager, [])
+    elif context.ingress_chain is IngressCallerKind.PARTNER:
+        # A partner's gateway names its cluster, its workload and the port.
+        vouched_headers.remove_untrusted(manager, [HOPS_HEADER, SOURCE_HEADER, SUBSET_HEADER])
+    else:
+        vouched_headers.remove_unusual_spellings(manager, keeps_caller=False)
 
 
 def _service_and_caller_headers(context: SharedChainContext) -> extension_pb2.TypedExtensionConfig:
@@ -241,6 +256,8 @@ def _service_and_caller_headers(context: SharedChainContext) -> extension_pb2.Ty
         header_value_option(CALLER_HEADER, "%DOWNSTREAM_PEER_URI_SAN%"),
     ):
         config.mutations.add().append.CopyFrom(header)
+    if is_partner:
+        config.mutations.add().append.CopyFrom(header_value_option(PARTNER_CALL_HEADER, "1"))
     return _early_mutation(config)
 
 

@@ -24,7 +24,7 @@ from envoy.extensions.http.early_header_mutation.header_mutation.v3 import heade
 from gtm.model.ids import ClusterName
 from gtm.model.security import AccessPolicy, All, AttributeMatch, Not, RequestAttribute, ServiceSecurity
 from gtm.xds.resource import LISTENER, ROUTE, Resource, make_resource, resource_from_bytes
-from gtm.xds.resources import names
+from gtm.xds.resources import names, vouched_headers
 from gtm.xds.resources.http_filters.jwt_authn_rbac import build_network_rbac
 from gtm.xds.resources.names import CALLER_METADATA, SOURCE_HEADER, WORKLOAD_HEADER, ListenerName
 from gtm.xds.resources.proto import pack, proto_duration
@@ -84,6 +84,7 @@ def identify_callers(
         chain.filters[-1].typed_config.CopyFrom(pack(manager))
         if listener.name == ListenerName.EGRESS:
             if restores_hosts:
+                vouched_headers.remove_untrusted(manager, [names.HOPS_HEADER, ORIGINAL_HEADER])
                 record_original_call(manager)
             message.filter_chains.append(_mutual_tls_chain(chain.filters[-1].name, manager))
     return make_resource(LISTENER, listener.name, message)

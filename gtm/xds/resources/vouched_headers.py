@@ -1,0 +1,99 @@
+# SPDX-License-Identifier: Apache-2.0
+"""Removes a caller's own values of the request headers that gtm vouches for. Pure.
+
+WSGI, CGI and PHP servers give `x_gtm_caller`, `x.gtm.caller` and `x-gtm-caller` the same variable, so the
+patterns accept any punctuation for a hyphen. Envoy has already converted every name to lower case. It sets or
+cleans the usual spellings of the `x-envoy-` and `x-forwarded-` headers itself.
+
+Envoy tests the pattern against every header of every request. RE2 rejects a name with one comparison if the
+pattern starts with `^` and a literal, so each listener has one pattern that starts with `^x`.
+"""
+
+import re
+from collections.abc import Collection, Iterable
+
+from envoy.config.common.mutation_rules.v3.mutation_rules_pb2 import HeaderMutation
+from envoy.config.core.v3.extension_pb2 import TypedExtensionConfig
+from envoy.extensions.filters.network.http_connection_manager.v3.http_connection_manager_pb2 import (
+    HttpConnectionManager,
+)
+from envoy.extensions.http.early_header_mutation.header_mutation.v3 import header_mutation_pb2
+
+from gtm.model.document.istio.http_route_fields import RESERVED_HEADER_PREFIX
+from gtm.xds.resources.names import WORKLOAD_HEADER
+from gtm.xds.resources.proto import pack
+
+CLIENT_ADDRESS_HEADER = "x-envoy-external-address"
+
+_PUNCTUATION, _NOT_HYPHEN, _REST = "[!-.^-`|~]", "[!-,.^-`|~]", "[!-~]*"
+"""The first two cover the characters of a field name (RFC 9110, 5.6.2) other than letters and digits."""
+_FAMILIES = (RESERVED_HEADER_PREFIX, "x-envoy-")
+_STANDARD_HEADERS = ("x-forwarded-for", "x-forwarded-proto", "x-forwarded-client-cert", "x-request-id")
+
+
+def untrusted_pattern(kept_headers: Collection[str]) -> str:
+    """Match every unusual spelling of a vouched header, and all `x-gtm-` headers except `kept_headers`."""
+    kept = [name.removeprefix(RESERVED_HEADER_PREFIX) for name in kept_headers]
+    return _pattern(RESERVED_HEADER_PREFIX + _anything_but(kept))
+
+
+def remove_untrusted(manager: HttpConnectionManager, kept_headers: Collection[str]) -> None:
+    """Make a listener drop the caller's values first of all. This replaces an earlier call's list."""
+    _set_first_mutation(manager, untrusted_pattern(kept_headers))
+
+
+def remove_unusual_spellings(manager: HttpConnectionManager, *, keeps_caller: bool) -> None:
+    """Do the same on a listener whose callers can be gateways, which set the `x-gtm-` headers."""
+    _set_first_mutation(manager, _pattern() if keeps_caller else _pattern(WORKLOAD_HEADER))
+
+
+def removal_of_spellings(header_names: Iterable[str]) -> HeaderMutation:
+    """Build a mutation that removes every header that a server could read as one of these."""
+    spellings = (_PUNCTUATION.join(re.split("[^a-z0-9]", name.lower())) for name in header_names)
+    return removal("|".join(sorted(set(spellings))))
+
+
+def removal(name_pattern: str) -> HeaderMutation:
+    mutation = HeaderMutation()
+    mutation.remove_on_match.key_matcher.safe_regex.regex = name_pattern
+    return mutation
+
+
+def _set_first_mutation(manager: HttpConnectionManager, name_pattern: str) -> None:
+    config = header_mutation_pb2.HeaderMutation(mutations=[removal(name_pattern)])
+    extension = TypedExtensionConfig(name="gtm.vouched_headers", typed_config=pack(config))
+    extensions = manager.early_header_mutation_extensions
+    if extensions and extensions[0].name == extension.name:
+        del extensions[0]
+    extensions.insert(0, extension)
+
+
+def _pattern(*other_patterns: str) -> str:
+    """Match the unusual spellings and `other_patterns`, all of which start with `x`."""
+    patterns = [
+        *(_unusual(family) + _REST for family in _FAMILIES),
+        *(f"{family}{_REST}{_NOT_HYPHEN}{_REST}" for family in _FAMILIES),
+        *map(_unusual, _STANDARD_HEADERS),
+        *other_patterns,
+    ]
+    return f"^x(?:{'|'.join(pattern.removeprefix('x') for pattern in patterns)})"
+
+
+def _unusual(name: str) -> str:
+    """Match a name in which at least one hyphen is other punctuation."""
+    word, _, rest = name.partition("-")
+    differs_here = _NOT_HYPHEN + rest.replace("-", _PUNCTUATION)
+    return f"{word}(?:{differs_here}|-{_unusual(rest)})" if "-" in rest else word + differs_here
+
+
+def _anything_but(words: Collection[str]) -> str:
+    """Match every text except these words. RE2 has no negation, so this follows their common prefixes."""
+    initials = sorted({word[0] for word in words if word})
+    if not initials:
+        return f"[!-~]{_REST}" if words else _REST
+    branches = [
+        initial + _anything_but([word[1:] for word in words if word.startswith(initial)])
+        for initial in initials
+    ]
+    other = f"[^{''.join(map(re.escape, initials))}]{_REST}"
+    return f"(?:{'|'.join([*branches, other])}){'' if '' in words else '?'}"
