@@ -42,6 +42,8 @@ _BY_POLICY, _LOST_ROUTE = (Denial.POLICY, Denial.CLOSED), (Denial.NO_ROUTE, Deni
 DENIALS_BY_CAUSE: Mapping[str, Sequence[Denial]] = {
     "private-port": (Denial.NOT_FOUND,),
     "private-route": (*_LOST_ROUTE, Denial.SKIPPED_RULE),
+    "plaintext-ingress": (Denial.NOT_OPEN,),
+    "partner-port": (Denial.NOT_OPEN,),
     "gateway-selector": _LOST_ROUTE,
     "missing-gateway": _LOST_ROUTE,
     "gateway-restriction": (Denial.FORBIDDEN, Denial.CLOSED),
@@ -64,6 +66,7 @@ _OF_CLIENTS = frozenset(
     {"private-port", "private-route", "client-gateway", "gateway-claims", "service-claims", "https-only"}
 )
 """The denials of the other listener say nothing about these causes. They are often intended."""
+_OUTSIDE_CALLERS = {"plaintext-ingress": "plaintext", "partner-port": "partner"}
 _STATUSES = {
     Denial.POLICY: 403,
     Denial.FORBIDDEN: 403,
@@ -153,6 +156,8 @@ def _denied(world: World, plan: RoutingPlan) -> Iterator[tuple[ClosedAccess, lis
 
 def _reported_names(denial: Denial, cause: str, world: World, name: ServiceName) -> list[str]:
     """Return the names under which agents report the denials that this cause can explain."""
+    if cause in _OUTSIDE_CALLERS:
+        return [denial.at(_OUTSIDE_CALLERS[cause])]
     if cause not in _OF_LOCAL_CALLERS:
         listeners = ["public"] if cause in _OF_CLIENTS else ["public", "egress"]
         return [denial.at(listener) for listener in ("", *listeners)]

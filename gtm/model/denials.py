@@ -19,6 +19,8 @@ class Denial(StrEnum):
     """An external client skipped a rule, and a later route's endpoint responded with 404."""
     CLOSED = "closed"
     """A TCP or TLS connection had no destination that admits its caller."""
+    NOT_OPEN = "not-open"
+    """The ingress listener denied a `partner` or a `plaintext` caller, because the port is not open to it."""
     UNREACHABLE = "unreachable"
     """The destination had no endpoint, or accepted no connection."""
 

@@ -57,7 +57,7 @@ from gtm.policy.translate.authorization import (
 from gtm.policy.translate.authorization_tcp import connection_security, ingress_gateway_connection_security
 from gtm.policy.translate.egress_gateway import egress_gateway_names, remove_egress_hop
 from gtm.policy.translate.mixer_quota import MixerResources, quota_limits, read_mixer
-from gtm.policy.translate.peer_authentication import is_strict, plaintext_ports
+from gtm.policy.translate.peer_authentication import is_strict, may_have_plaintext_callers, plaintext_ports
 from gtm.policy.translate.public_routes import restrict_connection_rules, restrict_http_rules
 from gtm.policy.translate.rate_limit import translate_rate_limits
 from gtm.policy.translate.service_entry import (
@@ -410,6 +410,13 @@ def _build_service(
             partner_ids=tuple(
                 caller for partner in fleet_settings.partners for caller in partner.callers_of(key)
             ),
+            further_port_partner_ids=tuple(
+                (port.port, caller)
+                for port in document.spec.ports[1:]
+                for partner in fleet_settings.partners
+                for caller in partner.callers_of(key, port.port)
+            ),
+            counts_plaintext_denials=may_have_plaintext_callers(document, resources.peer_authentications),
             client_localities=fleet_settings.client_localities if hosts.public else (),
         ),
         rate_limits=translate_rate_limits(

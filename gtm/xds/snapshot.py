@@ -380,7 +380,10 @@ def _ingress_listener(
     jwt_policies: list[ServiceSecurity],
 ) -> Resource:
     """Build the ingress listener, with filter chains for the TCP ports of the exported services."""
-    plaintext = any(parts.service.accepts_plaintext for parts in exported_services)
+    plaintext = any(
+        parts.service.accepts_plaintext or parts.service.callers.counts_plaintext_denials
+        for parts in exported_services
+    )
     listener = listeners.build_ingress_listener(
         cluster,
         catalog.gateway_spiffe_ids,

@@ -10,6 +10,7 @@ from tests.support.pki import cluster_trust_domain
 
 _API_VERSIONS = {
     "AuthorizationPolicy": "security.istio.io/v1",
+    "PeerAuthentication": "security.istio.io/v1",
     "RequestAuthentication": "security.istio.io/v1",
     **dict.fromkeys(
         ("VirtualService", "DestinationRule", "ServiceEntry", "Gateway"), "networking.istio.io/v1"
@@ -90,6 +91,23 @@ def _client_gateway():
 def _private_port():
     service = public_service("port", ports=[HTTP, {"name": "admin", "port": 9090}])
     return Case(service, [], [annotated(service, {"gtm.internal/public-ports": "9090"})])
+
+
+def _plaintext_ingress():
+    spec = {"selector": {"matchLabels": {"app": "web"}}, "mtls": {"mode": "PERMISSIVE"}}
+    policy = resource("PeerAuthentication", "plain/web", spec)
+    service = resource("GlobalService", "plain/web", {"ports": [HTTP]})
+    return Case(policy, [service], [annotated(policy, {"gtm.internal/plaintext-ingress": "true"})])
+
+
+def _partner_port():
+    inbound = [{"callers": ["spiffe://partner.test/gateway"], "services": ["shared/web"]}]
+    spec = {"trustDomain": "partner.test", "bundle": '{"keys": []}', "inbound": inbound}
+    federation = resource("Federation", "partner", spec)
+    service = resource("GlobalService", "shared/web", {"ports": [HTTP, {"name": "admin", "port": 9090}]})
+    return Case(
+        federation, [service], [annotated(federation, {"gtm.internal/shared-ports": "shared/web:9090"})]
+    )
 
 
 def _private_route():
@@ -212,6 +230,8 @@ _ONLY_US = _from(principals=GATEWAYS[1:2])
 CASES = {
     "private-port": _private_port(),
     "private-route": _private_route(),
+    "plaintext-ingress": _plaintext_ingress(),
+    "partner-port": _partner_port(),
     "private-ranges": Case(
         cluster("eu"), [], [cluster("eu", {"gtm.internal/private-ranges": "203.0.113.0/24"})]
     ),

@@ -21,6 +21,8 @@ from gtm.model.ids import ServiceKey, SpiffeBundleJson
 from gtm.model.syntax.quantity import Duration
 
 CALLER_SUFFIX = "federated.gtm.internal"
+SHARED_PORTS = "gtm.internal/shared-ports"
+"""The annotation that lists the further ports that the partner may call, as `namespace/name:port`."""
 _MAX_HOST_LENGTH = 253
 _URL = re.compile(r"https://(\[[0-9a-fA-F:.]+\]|[A-Za-z0-9._-]+)(:[1-9][0-9]{0,4})?(/[^\s#]*)?", re.ASCII)
 SERVICE = rf"{LABEL[:-1]}/{LABEL[1:]}"
@@ -119,8 +121,8 @@ class RemoteServicePart(Part):
     """Authority that the partner's gateway expects. The default is `<name>.<namespace>.global`, which gtm's
     gateways use."""
     further_ports: tuple[ValidPortNumber, ...] = Field(default=(), max_length=100)
-    """Additional ports, reached as `<host>:<port>`. The partner must run gtm. Like the first port, they
-    support only HTTP and gRPC."""
+    """Additional ports, reached as `<host>:<port>`. The partner must run gtm and share these ports. Like
+    the first port, they support only HTTP and gRPC."""
     timeouts: PartnerTimeoutsPart | None = None
     """Timeouts of calls to this service."""
 
@@ -177,7 +179,8 @@ class FederationSpec(Part):
     """The partner's SPIFFE bundle, or its CA certificates as PEM. With `https_spiffe`, it authenticates the
     first fetch, and the last fetched bundle authenticates later ones. Changing it replaces the stored one."""
     inbound: tuple[InboundPart, ...] = ()
-    """Partner callers and the local services that they may call."""
+    """Partner callers and the local services that they may call. They get each service's first port. The
+    annotation `gtm.internal/shared-ports` lists further ports, as in `shop/orders:9090,shop/cart:8081`."""
     outbound: OutboundPart | None = None
     """Partner services that local callers may reach."""
     reconnect: Duration = Field(default=600.0, ge=1, le=86400)
@@ -235,8 +238,16 @@ class Federation(ClusterWideBase):
     kind: Literal["Federation"] = "Federation"
     spec: FederationSpec
 
-    def callers_of(self, service: ServiceKey) -> tuple[str, ...]:
-        """Return the SPIFFE IDs that may call a local service."""
+    @property
+    def shared_ports(self) -> frozenset[str]:
+        """The entries of the annotation."""
+        entries = self.metadata.annotations.get(SHARED_PORTS, "").split(",")
+        return frozenset(filter(None, map(str.strip, entries)))
+
+    def callers_of(self, service: ServiceKey, further_port: int = 0) -> tuple[str, ...]:
+        """Return the SPIFFE IDs that may call a local service's first port, or else `further_port`."""
+        if further_port and f"{service}:{further_port}" not in self.shared_ports:
+            return ()
         return tuple(
             caller for inbound in self.spec.inbound if inbound.allows(service) for caller in inbound.callers
         )

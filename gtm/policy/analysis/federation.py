@@ -4,7 +4,7 @@
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
 from gtm.model.document import Cluster, Federation, GlobalService
-from gtm.model.document.federation import RemoteServicePart, spiffe_trust_domain
+from gtm.model.document.federation import SHARED_PORTS, RemoteServicePart, spiffe_trust_domain
 from gtm.policy.finding import Severity
 from gtm.settings.validation_errors import suggest_name
 
@@ -104,9 +104,25 @@ def _check_inbound(document: Federation, services: Sequence[GlobalService]) -> I
                 message = f"no GlobalService is in namespace {name}"
                 hint = suggest_name(name, namespaces)
                 yield Severity.WARNING, document, f"{path}.namespaces[{position}]", message, hint
+    yield from _check_shared_ports(document, services)
     if not document.spec.inbound and document.spec.outbound is None:
         message = "allows no calls in either direction; only the partner's trust bundle is stored"
         yield Severity.INFO, document, "spec", message, "add inbound or outbound"
+
+
+def _check_shared_ports(
+    document: Federation, services: Sequence[GlobalService]
+) -> Iterator[FederationFinding]:
+    shareable = [
+        f"{service.service}:{port.port}"
+        for service in services
+        if document.callers_of(service.service)
+        for index, port in enumerate(service.spec.ports)
+        if port.is_http or index == 0
+    ]
+    for entry in sorted(document.shared_ports.difference(shareable)):
+        message = f"{SHARED_PORTS} lists {entry!r}, which is no HTTP port of a service in spec.inbound"
+        yield Severity.WARNING, document, "metadata.annotations", message, "write namespace/name:port"
 
 
 def _check_outbound(

@@ -8,6 +8,7 @@ from gtm.policy.closed_access.caller_rules import find_caller_rules
 from gtm.policy.closed_access.gateway_attachment import find_routes_without_gateway, find_unknown_selectors
 from gtm.policy.closed_access.gateway_policies import find_restricted_connections
 from gtm.policy.closed_access.gateway_restrictions import find_https_only_hosts, find_restricted_hosts
+from gtm.policy.closed_access.outside_callers import find_closed_plaintext, find_unshared_ports
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.closed_access.residency import find_closed_failovers
 from gtm.policy.closed_access.residency_gaps import find_residency_gaps
@@ -21,6 +22,8 @@ from gtm.policy.translate.document_set import DocumentSet
 FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = (
     find_private_ports,
     find_private_routes,
+    find_closed_plaintext,
+    find_unshared_ports,
     find_routes_without_gateway,
     find_unknown_selectors,
     find_closed_failovers,

@@ -2,7 +2,7 @@
 """Decides from PeerAuthentications which service ports accept plaintext at the ingress listener. Pure.
 
 These resources usually describe traffic within a cluster, while the ingress listener may face the internet.
-Therefore only a PeerAuthentication with a selector can allow plaintext.
+Therefore only a PeerAuthentication with a selector and with gtm's annotation can allow plaintext.
 """
 
 from collections.abc import Iterable, Iterator, Sequence
@@ -11,7 +11,7 @@ from itertools import islice
 
 from gtm.model.document import AuthorizationPolicy, DestinationRule, GlobalService, PeerAuthentication
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE, index_rules_by_host
-from gtm.model.document.istio.security import PeerMtlsMode
+from gtm.model.document.istio.security import PLAINTEXT_INGRESS, PeerMtlsMode
 from gtm.policy.translate.authorization import by_target, selects_service
 
 _PLAINTEXT_MODES = frozenset({"PERMISSIVE", "DISABLE"})
@@ -28,8 +28,8 @@ class EffectiveMtls:
     field_path: str
 
     @property
-    def allows_plaintext(self) -> bool:
-        """Return whether callers without a certificate are accepted."""
+    def is_permissive(self) -> bool:
+        """Whether a resource that selects the service accepts callers without a certificate."""
         return self.mode in _PLAINTEXT_MODES and _has_selector(self.document)
 
 
@@ -51,18 +51,34 @@ def effective_mtls(
 def plaintext_ports(
     service: GlobalService, peer_authentications: Sequence[PeerAuthentication]
 ) -> frozenset[int]:
-    """Return the service ports on which the ingress listener accepts plaintext as well as mutual TLS.
+    """Return the service ports on which the ingress listener accepts plaintext as well as mutual TLS."""
+    permissive = permissive_ports(service, peer_authentications)
+    return frozenset(port for port, document in permissive.items() if document.opens_ingress)
+
+
+def may_have_plaintext_callers(
+    service: GlobalService, peer_authentications: Sequence[PeerAuthentication]
+) -> bool:
+    """Return whether a permissive resource lacks the annotation, so that its author may expect callers."""
+    permissive = permissive_ports(service, peer_authentications)
+    return any(document.opens_ingress is None for document in permissive.values())
+
+
+def permissive_ports(
+    service: GlobalService, peer_authentications: Sequence[PeerAuthentication]
+) -> dict[int, PeerAuthentication]:
+    """Return the ports that an annotation can open to plaintext, each with the resource that needs it.
 
     Only HTTP ports qualify, because other plaintext traffic doesn't identify its service.
     """
     if not peer_authentications:
-        return frozenset()
+        return {}
     by_port = {
         port.port: effective_mtls(service, port.port, peer_authentications)
         for port in service.spec.ports
         if port.is_http
     }
-    return frozenset(port for port, mtls in by_port.items() if mtls is not None and mtls.allows_plaintext)
+    return {port: mtls.document for port, mtls in by_port.items() if mtls is not None and mtls.is_permissive}
 
 
 def is_strict(service: GlobalService, port: int, peer_authentications: Sequence[PeerAuthentication]) -> bool:
@@ -162,7 +178,10 @@ def _check_without_selector(
     if mode in _PLAINTEXT_MODES:
         scope = "all services" if namespace == ROOT_NAMESPACE else f"all services in {namespace}"
         message = f"{mode} for {scope} applies only within clusters; traffic between clusters stays STRICT"
-        yield document, "spec.mtls.mode", message, f"to accept callers without mutual TLS, {selector_hint}"
+        hint = (
+            f'to accept callers without mutual TLS, {selector_hint} and annotate {PLAINTEXT_INGRESS}: "true"'
+        )
+        yield document, "spec.mtls.mode", message, hint
 
 
 def _check_ports(document: PeerAuthentication, service: GlobalService) -> Iterator[PeerAuthenticationFinding]:
@@ -182,7 +201,7 @@ def _check_plaintext(
     has_authorization = any(policy.action != "AUDIT" for policy in policies)
     for port in service.spec.ports:
         mtls = effective_mtls(service, port.port, peer_authentications)
-        if mtls is None or mtls.document is not document or not mtls.allows_plaintext:
+        if mtls is None or mtls.document is not document or not mtls.is_permissive:
             continue
         target = f"{service.service} on port {port.port}"
         if not port.is_http:
@@ -192,12 +211,14 @@ def _check_plaintext(
             )
             yield document, mtls.field_path, message, ""
             continue
+        if not document.opens_ingress:
+            continue
         message = f"anyone who can reach an ingress listener can call {target} without a certificate"
         if mtls.mode == "DISABLE":
             message += "; gateways still use mutual TLS"
         hint = "restrict callers by ipBlocks or JWT in an AuthorizationPolicy"
         if has_authorization:
-            hint = "if it is meant only for traffic within a cluster, apply it only to Istio"
+            hint = "if it is meant only for traffic within a cluster, remove the annotation"
         yield document, mtls.field_path, message, hint
 
 

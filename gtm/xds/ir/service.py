@@ -46,7 +46,11 @@ class CallerIdentification:
     workload_trust: WorkloadTrust | None = None
     """The fleet's WorkloadIdentity settings, if any."""
     partner_ids: tuple[str, ...] = ()
-    """The SPIFFE IDs of the federation partners that may call the service."""
+    """The SPIFFE IDs of the federation partners that may call the service's first port."""
+    further_port_partner_ids: tuple[tuple[int, str], ...] = ()
+    """Each further port that a Federation shares, with each of the `partner_ids` that may call it."""
+    counts_plaintext_denials: bool = False
+    """The ingress listener reads plaintext requests even if no port accepts them, to report its denials."""
     client_localities: tuple[str, ...] = ()
     """The client localities whose requests the public listener counts separately."""
 
@@ -133,6 +137,14 @@ class Service:
     def accepts_plaintext(self) -> bool:
         """Whether any port accepts callers without a certificate."""
         return any(port.security.accepts_plaintext for port in self.ports)
+
+    def partner_ids_of(self, port: ServicePortConfig) -> tuple[str, ...]:
+        """Return the SPIFFE IDs of the federation partners that may call a port."""
+        if not port.is_additional:
+            return self.callers.partner_ids
+        return tuple(
+            caller for number, caller in self.callers.further_port_partner_ids if number == port.number
+        )
 
     def with_ports(self, ports: Iterable[ServicePortConfig]) -> Service:
         return replace(self, ports=tuple(ports))

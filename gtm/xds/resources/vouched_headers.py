@@ -6,7 +6,8 @@ patterns accept any punctuation for a hyphen. Envoy has already converted every 
 cleans the usual spellings of the `x-envoy-` and `x-forwarded-` headers itself.
 
 Envoy tests the pattern against every header of every request. RE2 rejects a name with one comparison if the
-pattern starts with `^` and a literal, so each listener has one pattern that starts with `^x`.
+pattern starts with `^` and a literal, so each listener has one pattern that starts with `^x`. Only the first
+proxy on a request's path applies it. A gateway's request has many `x-` headers, and is clean already.
 """
 
 import re
@@ -20,7 +21,6 @@ from envoy.extensions.filters.network.http_connection_manager.v3.http_connection
 from envoy.extensions.http.early_header_mutation.header_mutation.v3 import header_mutation_pb2
 
 from gtm.model.document.istio.http_route_fields import RESERVED_HEADER_PREFIX
-from gtm.xds.resources.names import WORKLOAD_HEADER
 from gtm.xds.resources.proto import pack
 
 CLIENT_ADDRESS_HEADER = "x-envoy-external-address"
@@ -34,17 +34,23 @@ _STANDARD_HEADERS = ("x-forwarded-for", "x-forwarded-proto", "x-forwarded-client
 def untrusted_pattern(kept_headers: Collection[str]) -> str:
     """Match every unusual spelling of a vouched header, and all `x-gtm-` headers except `kept_headers`."""
     kept = [name.removeprefix(RESERVED_HEADER_PREFIX) for name in kept_headers]
-    return _pattern(RESERVED_HEADER_PREFIX + _anything_but(kept))
+    patterns = [
+        RESERVED_HEADER_PREFIX + _anything_but(kept),
+        *(_unusual(family) + _REST for family in _FAMILIES),
+        *(f"{family}{_REST}{_NOT_HYPHEN}{_REST}" for family in _FAMILIES),
+        *map(_unusual, _STANDARD_HEADERS),
+    ]
+    return f"^x(?:{'|'.join(pattern.removeprefix('x') for pattern in patterns)})"
 
 
 def remove_untrusted(manager: HttpConnectionManager, kept_headers: Collection[str]) -> None:
     """Make a listener drop the caller's values first of all. This replaces an earlier call's list."""
-    _set_first_mutation(manager, untrusted_pattern(kept_headers))
-
-
-def remove_unusual_spellings(manager: HttpConnectionManager, *, keeps_caller: bool) -> None:
-    """Do the same on a listener whose callers can be gateways, which set the `x-gtm-` headers."""
-    _set_first_mutation(manager, _pattern() if keeps_caller else _pattern(WORKLOAD_HEADER))
+    config = header_mutation_pb2.HeaderMutation(mutations=[removal(untrusted_pattern(kept_headers))])
+    extension = TypedExtensionConfig(name="gtm.vouched_headers", typed_config=pack(config))
+    extensions = manager.early_header_mutation_extensions
+    if extensions and extensions[0].name == extension.name:
+        del extensions[0]
+    extensions.insert(0, extension)
 
 
 def removal_of_spellings(header_names: Iterable[str]) -> HeaderMutation:
@@ -57,26 +63,6 @@ def removal(name_pattern: str) -> HeaderMutation:
     mutation = HeaderMutation()
     mutation.remove_on_match.key_matcher.safe_regex.regex = name_pattern
     return mutation
-
-
-def _set_first_mutation(manager: HttpConnectionManager, name_pattern: str) -> None:
-    config = header_mutation_pb2.HeaderMutation(mutations=[removal(name_pattern)])
-    extension = TypedExtensionConfig(name="gtm.vouched_headers", typed_config=pack(config))
-    extensions = manager.early_header_mutation_extensions
-    if extensions and extensions[0].name == extension.name:
-        del extensions[0]
-    extensions.insert(0, extension)
-
-
-def _pattern(*other_patterns: str) -> str:
-    """Match the unusual spellings and `other_patterns`, all of which start with `x`."""
-    patterns = [
-        *(_unusual(family) + _REST for family in _FAMILIES),
-        *(f"{family}{_REST}{_NOT_HYPHEN}{_REST}" for family in _FAMILIES),
-        *map(_unusual, _STANDARD_HEADERS),
-        *other_patterns,
-    ]
-    return f"^x(?:{'|'.join(pattern.removeprefix('x') for pattern in patterns)})"
 
 
 def _unusual(name: str) -> str:

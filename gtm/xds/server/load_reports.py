@@ -41,7 +41,7 @@ from gtm.xds.resources import names
 from gtm.xds.resources.listener.tcp_handshakes import CONNECT_FAILED
 from gtm.xds.resources.names import ERRORS_STAT, LATENCY_STAT, SERIES_TAG, ListenerName
 from gtm.xds.resources.telemetry.call_stats import CallSeries, read_calls
-from gtm.xds.resources.telemetry.denial_stats import read_denials, read_denied_ports
+from gtm.xds.resources.telemetry.denial_stats import read_denials, read_denied_ports, read_ingress_denials
 from gtm.xds.resources.telemetry.response_stats import (
     FailureSeries,
     read_connections,
@@ -284,7 +284,9 @@ def read_load(export_request: _Export, waiting: WaitingAttempts | None = None) -
         workers=max((point.as_int for _, point in _data_points(export_request, [_WORKERS])), default=0),
         ejecting_egress_clusters=_read_ejecting_egress_clusters(export_request),
         denied_ports=read_denied_ports(counters),
-        denials=frozenset((*read_denials(failures), *_read_skipped_rules(export_request))),
+        denials=frozenset(
+            (*read_denials(failures), *read_ingress_denials(counters), *_read_skipped_rules(export_request))
+        ),
     )
 
 

@@ -205,7 +205,6 @@ def _http_filter(
     manager.http1_safe_max_connection_duration = True
     manager.forward_client_cert_details = manager.SANITIZE_SET
     manager.set_current_client_cert_details.uri = True
-    vouched_headers.remove_unusual_spellings(manager, keeps_caller=True)
     record_sidecar_caller(manager, trust.gateway_spiffe_id, trust.trust_domain)
     return http.manager_filter(manager)
 
@@ -238,10 +237,9 @@ def _remove_vouched_headers(route: route_components_pb2.Route, security: Service
         if name
     ]
     config = header_mutation_pb2.HeaderMutationPerRoute()
-    config.mutations.request_mutations.extend(
-        [
-            vouched_headers.removal(vouched_headers.untrusted_pattern([HOPS_HEADER, PEER_HEADER])),
-            vouched_headers.removal_of_spellings([vouched_headers.CLIENT_ADDRESS_HEADER, *from_tokens]),
-        ]
-    )
+    steps = config.mutations.request_mutations
+    steps.append(vouched_headers.removal(vouched_headers.untrusted_pattern([HOPS_HEADER, PEER_HEADER])))
+    steps.add(remove=vouched_headers.CLIENT_ADDRESS_HEADER)
+    if from_tokens:
+        steps.append(vouched_headers.removal_of_spellings(from_tokens))
     route.typed_per_filter_config[_DIRECT_CALLERS_FILTER].CopyFrom(pack(config))

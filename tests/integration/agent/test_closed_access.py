@@ -33,6 +33,7 @@ GRPC = {"content-type": "application/grpc"}
 HTTP_CALLS = {
     "caller-identity": ("egress", "web.identity.global"),
     "gateway-restriction": ("public", "mutual.example.org"),
+    "plaintext-ingress": ("ingress", "web.plain.global"),
     "source-match": ("egress", "web.source.global"),
     "unmet-tls": ("egress", "api.example.net"),
 }
@@ -121,7 +122,9 @@ async def test_only_the_calls_that_a_default_denies_open_its_incident(tmp_path):
             free_port(),
             await TcpBackend("db").start("127.0.0.1"),
         )
-        made.further = [export(f"{name}/web", made.metrics) for name in ("identity", "mutual", "source")]
+        made.further = [
+            export(f"{name}/web", made.metrics) for name in ("identity", "mutual", "source", "plain")
+        ]
         made.further.append(export("data/db", database, port=tcp_port, protocol="TCP"))
         made.further.append(export("idle/web", made.metrics, endpoints=[]))
         made.write_config()

@@ -26,7 +26,7 @@ PATCHES = """
 """ + lua("a").replace("GATEWAY", "ANY")
 OPEN = """apiVersion: security.istio.io/v1
 kind: PeerAuthentication
-metadata: {namespace: %s, name: %s}
+metadata: {namespace: %s, name: %s, annotations: {gtm.internal/plaintext-ingress: 'true'}}
 spec: {selector: {matchLabels: {app: %s}}, mtls: {mode: PERMISSIVE}}
 """
 

@@ -18,7 +18,7 @@ from gtm.model.document.federation import federated_server_name
 from gtm.model.reason import Reason
 from tests.integration.gateways.mesh import Answer, Mesh, ask, borrowed, keep_alive_session, running_mesh
 from tests.integration.gateways.test_identity import client_context, two_names
-from tests.integration.gateways.test_partners import federation
+from tests.integration.gateways.test_partners import federation, sharing
 from tests.integration.gateways.test_security import Issuer, access, document
 from tests.support.envoy import Backend, eventually
 from tests.support.gateway_world import route, service_document
@@ -53,7 +53,10 @@ def forwarding_headers(caller: str, workload: str = "") -> dict[str, str]:
     }
 
 
-GRANT = federation("partner", LAB, inbound=[{"callers": [gateway_id("lab"), TILL], "services": ["shop/web"]}])
+FIRST_PORT = federation(
+    "partner", LAB, inbound=[{"callers": [gateway_id("lab"), TILL], "services": ["shop/web"]}]
+)
+GRANT = sharing(FIRST_PORT, f"shop/web:{ADMIN}")
 
 
 @dataclass
@@ -186,6 +189,15 @@ async def test_a_forwarded_call_keeps_its_port(fleets: Fleets) -> None:
         await fleets.serve_from("us", access("[{to: [{operation: {ports: ['80']}}]}]"))
         await fleets.expect(403, f"{VIA_EU}:{ADMIN}")
         await fleets.expect("us")
+        fleets.acme.publish(policies=(FIRST_PORT,))
+        await fleets.acme.settle()
+        await fleets.expect(403, f"{VIA_EU}:{ADMIN}")
+        await fleets.expect("us")
+        # The serving cluster checks the port too, because the forwarding gateway can have older routes.
+        forwarded = forwarding_headers(TILL)
+        for headers, status in ((forwarded, 200), (forwarded | {"x-gtm-subset": f"{ADMIN}/"}, 403)):
+            answer = await fleets.call_ingress(fleets.pki.gateway("us"), headers, "eu.gateway.gtm.internal")
+            assert answer[0] == status
     finally:
         us.further.clear()
         await admin.close()

@@ -35,6 +35,11 @@ def federation(name: str, domain: str, **spec: object) -> Federation:
     return Federation.model_validate({"metadata": {"name": name}, "spec": {**handed_over, **spec}})
 
 
+def sharing(document: Federation, ports: str) -> Federation:
+    metadata = document.metadata.model_copy(update={"annotations": {"gtm.internal/shared-ports": ports}})
+    return document.model_copy(update={"metadata": metadata})
+
+
 def us_at_eu(**spec: object) -> Federation:
     """Return the Federation in eu's fleet, which lets us's gateways call shop/web."""
     inbound = [{"callers": [US_GATEWAY], "services": ["shop/web"]}]
@@ -94,7 +99,8 @@ async def test_a_partner_reaches_only_the_services_that_both_federation_resource
     assert (await ask(session, eu, host="web.shop.partner.global"))[0] == 404, "eu's owner has no way out"
     opened = "selector: {matchLabels: {app: web}}, mtls: {mode: PERMISSIVE}"
     lax = policy_document(
-        "apiVersion: security.istio.io/v1\nkind: PeerAuthentication\nmetadata: {namespace: shop, name: web}\n"
+        "apiVersion: security.istio.io/v1\nkind: PeerAuthentication\n"
+        "metadata: {namespace: shop, name: web, annotations: {gtm.internal/plaintext-ingress: 'true'}}\n"
         f"spec: {{{opened}}}"
     )
     owners[0].publish(policies=(us_at_eu(), lax))
@@ -106,16 +112,23 @@ async def test_a_partner_reaches_only_the_services_that_both_federation_resource
     assert not eu.backends["shop/secret"][0].requests
 
 
-async def test_a_partner_selects_a_service_port_by_the_host_header_only(
+async def test_a_partner_reaches_only_shared_ports_and_selects_them_by_the_host_header(
     owners: tuple[Mesh, Mesh], session: aiohttp.ClientSession
 ) -> None:
     mesh, us = owners[0], owners[1].sites["us"]
     eu = mesh.sites["eu"]
     backend, admin = eu.backends["shop/web"][0], await Backend("admin").start(eu.address)
     eu.further[backend.name] = {80: backend.port, ADMIN: admin.port}
-    eu.refresh()
-    await mesh.settle()
     try:
+        for ports in ("", f"shop/secret:{ADMIN}", "shop/web:80"):
+            mesh.publish(policies=(sharing(us_at_eu(), ports),))
+            await mesh.settle()
+            assert (await ask(session, us, host=f"web.shop.acme.global:{ADMIN}"))[0] == 403
+            assert (await ask(session, us, host="web.shop.acme.global"))[0] == 200
+            assert (await ask(session, us, host="secret.shop.acme.global"))[0] == 403
+        assert not admin.requests
+        mesh.publish(policies=(sharing(us_at_eu(), f"shop/cart:1, shop/web:{ADMIN}"),))
+        await mesh.settle()
         found = {}
         for port in ("", ":80", f":{ADMIN}", ":7"):
             # A caller's own word for it counts nowhere.

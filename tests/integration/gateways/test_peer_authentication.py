@@ -56,11 +56,12 @@ async def eu(running: Mesh) -> Site:
     return running.sites["eu"]
 
 
-def peers(spec: str, name: str = "one", namespace: str = "shop") -> str:
+def peers(spec: str, name: str = "one", namespace: str = "shop", opens: str | None = "true") -> str:
+    annotations = "" if opens is None else f"gtm.internal/plaintext-ingress: '{opens}'"
     return f"""
 apiVersion: security.istio.io/v1
 kind: PeerAuthentication
-metadata: {{namespace: {namespace}, name: {name}}}
+metadata: {{namespace: {namespace}, name: {name}, annotations: {{{annotations}}}}}
 spec: {{{spec}}}
 ---"""
 
@@ -107,6 +108,10 @@ FIRST, SECOND = "eu/shop/web/0", "admin"
         ([], (CLOSED, CLOSED)),
         ([peers("mtls: {mode: STRICT}")], (CLOSED, CLOSED)),
         ([peers(f"{WEB}, {LAX}")], (FIRST, SECOND)),
+        ([peers(f"{WEB}, {LAX}", opens=None)], (403, 403)),
+        ([peers(f"{WEB}, {LAX}", opens="yes")], (403, 403)),
+        ([peers(f"{WEB}, {LAX}", opens="false")], (CLOSED, CLOSED)),
+        ([peers(f"{WEB}, {LAX}", opens=None), peers(f"{WEB}, {LAX}", "two")], (403, 403)),
         ([peers(f"{WEB}, mtls: {{mode: DISABLE}}")], (FIRST, SECOND)),
         ([peers(f"{WEB}, portLevelMtls: {{{ADMIN}: {{mode: PERMISSIVE}}}}")], (403, SECOND)),
         ([peers(f"{WEB}, {LAX}, portLevelMtls: {{{ADMIN}: {{mode: STRICT}}}}")], (FIRST, 403)),
@@ -116,7 +121,7 @@ FIRST, SECOND = "eu/shop/web/0", "admin"
         ([peers(f"{WEB}, mtls: {{mode: STRICT}}"), peers(f"{WEB}, {LAX}", "two")], (CLOSED, CLOSED)),
     ],
 )
-async def test_plaintext_reaches_only_the_ports_that_a_policy_with_a_selector_opens(
+async def test_plaintext_reaches_only_the_ports_that_an_annotated_policy_opens(
     running: Mesh, eu: Site, pki: LabPki, texts: list[str], wanted: tuple[int | str | None, int | str | None]
 ) -> None:
     await hold(running, *texts)

@@ -9,6 +9,7 @@ import pytest_asyncio
 
 from gtm.model.caller_checks import ADDRESS_HEADER, REPORT_MARK
 from tests.integration.gateways.mesh import apply, ask, running_mesh
+from tests.support.closed_access import resource, text_of
 from tests.support.envoy import eventually
 from tests.support.gateway_world import route, service_document
 from tests.support.pki import cluster_trust_domain
@@ -158,7 +159,8 @@ async def test_a_caller_cannot_forge_the_report_through_a_gateway_that_makes_non
 
 async def test_a_plaintext_caller_of_the_ingress_listener_cannot_claim_a_report(mesh):
     spec = {"selector": {"matchLabels": {"app": "web"}}, "mtls": {"mode": "PERMISSIVE"}}
-    permissive = manifest("security.istio.io/v1", "PeerAuthentication", spec)
+    annotations = {"gtm.internal/plaintext-ingress": "true"}
+    permissive = text_of(resource("PeerAuthentication", "shop/web", spec, annotations))
     await serve_from(mesh, "us", permissive, service_policy("web", {"ipBlocks": [FRIEND]}))
     answers = [await call(mesh, source, "ingress", headers=FORGED) for source in (FRIEND, STRANGER)]
     assert answers == ["us", 403]

@@ -8,6 +8,7 @@ import hashlib
 import hmac
 import json
 import ssl
+from functools import partial
 from types import SimpleNamespace
 
 import aiohttp
@@ -32,6 +33,7 @@ from gtm_agent.sidecar_settings import SidecarSettings
 from gtm_agent.sidecars.server import SidecarXdsServer
 from tests.integration.gateways.mesh import apply, running_mesh
 from tests.support.envoy import Backend, Envoy, eventually
+from tests.support.forged_headers import OUTPUTS, assert_nothing_forged, environ_of, wsgi_server
 from tests.support.gateway_world import route, service_document
 from tests.support.pki import cluster_trust_domain
 from tests.support.ports import free_port
@@ -382,6 +384,42 @@ def alices_token():
 
     signed = encode(b'{"alg":"HS256"}') + b"." + encode(b'{"iss":"issuer","sub":"alice"}')
     return (signed + b"." + encode(hmac.digest(b"key" * 11, signed, "sha256"))).decode()
+
+
+async def test_a_wsgi_application_reads_no_forged_header(cluster, monkeypatch):
+    async def direct(headers, **tls):
+        connection = await asyncio.open_connection(HERE, cluster.http, **tls)
+        return await environ_of(connection, "web.shop.global", headers, "/public")
+
+    async def through_gateway(headers):
+        connection = await asyncio.open_connection(*cluster.proxies["orders"].split(":"))
+        return await environ_of(connection, "web.shop.global", headers, "/public")
+
+    async def has_claims():
+        with contextlib.suppress(
+            ValueError, IndexError, ConnectionError
+        ):  # the former application or listener
+            return all(
+                "HTTP_X_SUBJECT" in str(seen) for seen in [await direct(token), await through_gateway(token)]
+            )
+
+    token = [("authorization", f"Bearer {alices_token()}")]
+    outputs = "".join(f"      {field}: {json.dumps(value)}\n" for field, value in OUTPUTS.items())
+    try:
+        with wsgi_server() as port, monkeypatch.context() as patch:
+            patch.setattr(cluster.application, "port", port)
+            await cluster.apply(outputs)
+            await eventually(has_claims, "the sidecar has the new application and rule")
+            with_certificate = partial(direct, ssl=cluster.certificate("orders"))
+            for send, caller in ((direct, None), (with_certificate, ORDERS), (through_gateway, ORDERS)):
+                assert (await assert_nothing_forged(send)).get("HTTP_X_GTM_CALLER") == caller
+                seen = await assert_nothing_forged(send, token)
+                assert seen["HTTP_X_SUBJECT"] == seen["HTTP_USER_NAME"] == "alice"
+                assert ("HTTP_X_GTM_SOURCE" in seen) == (send is through_gateway)
+                assert ("HTTP_X_ENVOY_EXTERNAL_ADDRESS" in seen) == (send is through_gateway)
+    finally:
+        await cluster.apply()
+    await until_status(200, lambda: cluster.call("orders"))
 
 
 async def test_the_application_gets_the_token_unless_the_rule_removes_it(cluster):

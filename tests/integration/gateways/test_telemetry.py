@@ -17,7 +17,7 @@ from gtm.xds.resource import LISTENER
 from tests.integration.gateways.mesh import Mesh, Site, ask
 from tests.integration.gateways.test_changes import load
 from tests.support.collectors import Collector, Span
-from tests.support.envoy import eventually
+from tests.support.envoy import REPORTS_LOAD, eventually
 from tests.support.gateway_world import policy_document, route
 from tests.support.ports import free_port
 from tests.unit.model.syntax.test_cel import TAKEN
@@ -299,6 +299,29 @@ async def test_zipkin_gets_whole_traces_and_both_b3_and_w3c_headers_propagate(me
         assert seen["traceparent"].split("-")[1] == seen["x-b3-traceid"]
         await eventually(lambda: bool(whole(collector.spans)), "a whole trace")
         assert {span.service for span in whole(collector.spans)[0]} == {"eu", "us"}
+    finally:
+        await collector.close()
+
+
+@pytest.mark.parametrize("protocol", ["zipkin", "opentelemetry"])
+async def test_spans_omit_the_query(mesh: Mesh, protocol: str) -> None:
+    collector = await (Collector().serve_http if protocol == "zipkin" else Collector().serve_grpc)(NEAR)
+    try:
+        provider = providers(traces={protocol: {"service": NEAR, "port": collector.port}})
+        await hold(
+            mesh,
+            provider,
+            telemetry("{tracing: [{providers: [{name: traces}], randomSamplingPercentage: 100}]}"),
+        )
+        (seen, *_) = await fresh(mesh.sites["eu"], 6, path="/a/b?token=hidden", **PUBLIC)
+        assert seen["path"] == "/a/b?token=hidden"
+        await eventually(lambda: bool(whole(collector.spans)), "a whole trace")
+        assert "hidden" not in str(collector.spans)
+        urls = {
+            (span.service[-2:], span.tags["http.url"]) for span in collector.spans if "http.url" in span.tags
+        }
+        url = "http://web.example.com" + ("/a/b" if REPORTS_LOAD else "")  # Envoy 1.36 cannot format a tag.
+        assert urls == {("eu", url), ("us", url)}
     finally:
         await collector.close()
 

@@ -241,7 +241,10 @@ async def test_strict_denies_plaintext_callers_but_not_public_clients(lab: Lab) 
     await lab.apply(lab.settings(), mtls("STRICT"))
     assert [await lab.statuses(path) for path in (OTHER, None)] == [[200, 200], [403, 403]]
     assert (await lab.call("us", side="public"))[0] == 200
-    await lab.apply(lab.settings(), mtls("STRICT"), mtls("PERMISSIVE", "web"))
+    annotated = "metadata: {annotations: {gtm.internal/plaintext-ingress: 'true'}, "
+    await lab.apply(
+        lab.settings(), mtls("STRICT"), mtls("PERMISSIVE", "web").replace("metadata: {", annotated)
+    )
     assert [await lab.statuses(path) for path in (OTHER, None)] == [[200, 200], [200, 200]]
     status, seen = await lab.call("eu", headers=FORGED | {"x-gtm-source": f"us;{ORDERS}"}, side="ingress")
     assert (status, seen["headers"].get("x-gtm-caller")) == (200, None)

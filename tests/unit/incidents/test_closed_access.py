@@ -230,6 +230,20 @@ def test_only_the_affected_callers_denials_count(cause, denial, listener, is_rep
     assert bool(naming(world, cause)) == is_reported
 
 
+@pytest.mark.parametrize(
+    ("cause", "service", "caller"),
+    [("plaintext-ingress", "plain/web", "plaintext"), ("partner-port", "shared/web", "partner")],
+)
+def test_a_closed_ingress_port_needs_denials_of_its_own_callers(cause, service, caller):
+    case = CASES[cause]
+    world = fleet(case, service)
+    for denial in Denial:
+        for kind in ("", "public", "plaintext", "partner"):
+            expected = [f"access-closed/{cause}/{case.name}"] * ((denial, kind) == (Denial.NOT_OPEN, caller))
+            assert naming(denying(world, denial.at(kind), service), cause) == expected
+    assert not naming(denying(stored(world, *case.fixes), Denial.NOT_OPEN.at(caller), service), cause)
+
+
 def test_the_manual_lists_every_cause():
     page = Path(__file__).parents[3].joinpath("docs/operations/security.md").read_text()
     section = page.partition("## Closed access")[2].partition("\n## ")[0]

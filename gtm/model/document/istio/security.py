@@ -45,6 +45,8 @@ _JWKS_URI = re.compile(r"https://[a-z0-9][a-z0-9.-]*(:[0-9]{1,5})?(/[!-~]*)?")
 MAX_KEYS_BYTES = 64 << 10
 REMOVED_TOKENS = "gtm.internal/removed-tokens"
 """Annotation that lists the issuers for which the resource's author wrote `forwardOriginalToken: false`."""
+PLAINTEXT_INGRESS = "gtm.internal/plaintext-ingress"
+"""Annotation with which a permissive PeerAuthentication also applies to the ingress listeners."""
 _DRY_RUN_ANNOTATION = "istio.io/dry-run"
 _TRUE = frozenset({"1", "t", "T", "true", "True", "TRUE"})
 """Annotation values that Istio treats as true."""
@@ -124,9 +126,10 @@ class MtlsPart(Part):
     """Mutual TLS."""
 
     mode: PeerMtlsMode = "UNSET"
-    """In a resource that selects services, PERMISSIVE and DISABLE make the ingress listener also accept HTTP
-    callers without mutual TLS. Gateways still use mutual TLS. In all other cases the ingress listener is
-    STRICT. An explicit STRICT also applies to local callers if a WorkloadIdentity resource has `enforce`."""
+    """In a resource that selects services and has the annotation `gtm.internal/plaintext-ingress: "true"`,
+    PERMISSIVE and DISABLE make the ingress listener also accept HTTP callers without mutual TLS. Gateways
+    still use mutual TLS. In all other cases the ingress listener is STRICT. An explicit STRICT also applies
+    to local callers if a WorkloadIdentity resource has `enforce`."""
 
 
 class PeerAuthenticationSpec(Part):
@@ -146,6 +149,11 @@ class PeerAuthentication(SecurityDocument):
 
     kind: Literal["PeerAuthentication"] = "PeerAuthentication"
     spec: PeerAuthenticationSpec = PeerAuthenticationSpec()
+
+    @property
+    def opens_ingress(self) -> bool | None:
+        """Whether the annotation lets plaintext callers in, or None if it is missing or invalid."""
+        return {"true": True, "false": False}.get(self.metadata.annotations.get(PLAINTEXT_INGRESS, ""))
 
 
 class SourcePart(Part):

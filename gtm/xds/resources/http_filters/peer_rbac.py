@@ -32,6 +32,12 @@ CALLERS_FILTER = "envoy.filters.http.rbac"
 PARTNERS_FILTER = "gtm.partners"
 TCP_STAT_PREFIX = "gateways."
 """Marks the network filter with the peer rule."""
+_NOT_LISTED = "nobody-else"
+IS_NOT_LISTED = (
+    "response.code_details in "
+    f"['rbac_access_denied_matched_policy[{_NOT_LISTED}]', 'rbac_access_denied_matched_policy[none]']"
+)
+"""A CEL expression for the requests that `allow_only_identities` has denied, unlike those of a policy."""
 
 
 def build_peer_filter(allowed_spiffe_ids: Iterable[str]) -> hcm_pb2.HttpFilter:
@@ -63,9 +69,8 @@ def build_partner_filter() -> hcm_pb2.HttpFilter:
 
 
 def allow_partners(host: route_components_pb2.VirtualHost, allowed_spiffe_ids: Iterable[str]) -> None:
-    if unique_ids := set(allowed_spiffe_ids):
-        rules = rbac_pb2.RBACPerRoute(rbac=rbac_pb2.RBAC(**allow_only_identities(unique_ids)))
-        host.typed_per_filter_config[PARTNERS_FILTER].CopyFrom(pack(rules))
+    rules = rbac_pb2.RBACPerRoute(rbac=rbac_pb2.RBAC(**allow_only_identities(allowed_spiffe_ids)))
+    host.typed_per_filter_config[PARTNERS_FILTER].CopyFrom(pack(rules))
 
 
 class _RbacFields(TypedDict, total=False):
@@ -82,7 +87,7 @@ def allow_only_identities(allowed_spiffe_ids: Iterable[str]) -> _RbacFields:
         # Envoy rejects an empty matcher. An ALLOW rule set without policies denies everyone.
         return {"rules": action_pb2.RBAC(action=action_pb2.RBAC.ALLOW)}
     allow = _action("gateway", action_pb2.RBAC.ALLOW)
-    deny = _action("nobody-else", action_pb2.RBAC.DENY)
+    deny = _action(_NOT_LISTED, action_pb2.RBAC.DENY)
     matcher = matcher_pb2.Matcher(on_no_match=matcher_pb2.Matcher.OnMatch(action=deny))
     tree = matcher.matcher_tree
     tree.input.name = "envoy.matching.inputs.uri_san"
@@ -109,7 +114,9 @@ def _build_filters(context: SharedChainContext) -> list[hcm_pb2.HttpFilter]:
 
 
 def _configure_virtual_host(host: route_components_pb2.VirtualHost, context: HostContext) -> None:
-    allow_partners(host, context.service.callers.partner_ids)
+    if context.service.callers.partner_ids:
+        # A port without partners needs its own rule too, or it would inherit that of the first port.
+        allow_partners(host, context.service.partner_ids_of(context.port))
 
 
 FEATURE = HttpFeature(

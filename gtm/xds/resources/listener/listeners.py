@@ -34,6 +34,7 @@ from gtm.xds.resources.names import (
     SERVICE_HEADER,
     SOURCE_HEADER,
     SUBSET_HEADER,
+    WORKLOAD_HEADER,
     ListenerName,
     gateway_host,
     partner_caller_trust_secret,
@@ -239,14 +240,13 @@ def _remove_vouched_headers(manager: hcm_pb2.HttpConnectionManager, context: Sha
     elif context.ingress_chain is IngressCallerKind.PARTNER:
         # A partner's gateway names its cluster, its workload and the port.
         vouched_headers.remove_untrusted(manager, [HOPS_HEADER, SOURCE_HEADER, SUBSET_HEADER])
-    else:
-        vouched_headers.remove_unusual_spellings(manager, keeps_caller=False)
 
 
 def _service_and_caller_headers(context: SharedChainContext) -> extension_pb2.TypedExtensionConfig:
     """Default the service header to the authority, and always set the caller header from the certificate.
 
     A partner's authority always names the service, because Envoy 1.36 routes a forwarded call by it.
+    Only the ingress listener itself may name a workload, because it checks the peer's trust domain.
     """
     is_partner = context.ingress_chain is IngressCallerKind.PARTNER
     action = _Append.OVERWRITE_IF_EXISTS_OR_ADD if is_partner else _Append.ADD_IF_ABSENT
@@ -258,6 +258,8 @@ def _service_and_caller_headers(context: SharedChainContext) -> extension_pb2.Ty
         config.mutations.add().append.CopyFrom(header)
     if is_partner:
         config.mutations.add().append.CopyFrom(header_value_option(PARTNER_CALL_HEADER, "1"))
+    else:
+        config.mutations.add(remove=WORKLOAD_HEADER)
     return _early_mutation(config)
 
 

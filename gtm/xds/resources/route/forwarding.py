@@ -203,11 +203,9 @@ def _receiving_host(service: Service, forwarding: Forwarding) -> VirtualHost:
     is_marked = AttributeMatch(
         RequestAttribute.HEADER, "suffix", names.FORWARDED_MARK, (names.SOURCE_HEADER,)
     )
-    peers = (
+    peers = [
         AttributeMatch(RequestAttribute.IDENTITY, "exact", peer) for peer in forwarding.single_active_gateways
-    )
-    is_valid = all_of_conditions([is_marked, any_of_conditions([*peers, _names_a_partner(service)])])
-    invalid = AccessPolicy("not forwarded", negate_condition(is_valid))
+    ]
     local_clusters = _local_clusters(service)
     for route in host.routes:
         route.ClearField("typed_per_filter_config")
@@ -215,6 +213,10 @@ def _receiving_host(service: Service, forwarding: Forwarding) -> VirtualHost:
             port, _ = local_clusters[route.route.cluster]
             security = _for_forwarded_caller(
                 for_ingress(port.security.requests, service.callers.workload_trust)
+            )
+            is_allowed = any_of_conditions([*peers, _names_a_partner(service.partner_ids_of(port))])
+            invalid = AccessPolicy(
+                "not forwarded", negate_condition(all_of_conditions([is_marked, is_allowed]))
             )
             apply_security(route, replace(security, deny=(invalid, *security.deny)))
             route.request_headers_to_remove.append(_XFCC)
@@ -230,11 +232,11 @@ def _record_forwarded_workload() -> header_to_metadata_pb2.Config:
     return config
 
 
-def _names_a_partner(service: Service) -> AccessCondition:
+def _names_a_partner(partner_ids: tuple[str, ...]) -> AccessCondition:
     """Match a caller that a Federation allows, with no workload or with one of its own trust domain."""
     no_workload = Not(AttributeMatch(RequestAttribute.WORKLOAD, "present"))
     callers = []
-    for caller in sorted(set(service.callers.partner_ids)):
+    for caller in sorted(set(partner_ids)):
         own_domain = re.escape(f"spiffe://{spiffe_trust_domain(caller)}/")
         own_workload = AttributeMatch(RequestAttribute.WORKLOAD, "regex", f"{own_domain}.+")
         is_caller = _on_forwarded_certificate(AttributeMatch(RequestAttribute.IDENTITY, "exact", caller))

@@ -24,6 +24,12 @@ DENIED_STAT, DENIED_PORT_TAG = f"{names.ERRORS_STAT}_by_source", "gtm_denied_por
 CONNECTIONS_STAT, DIALLED_TAG = f"{names.ERRORS_STAT}_of_connections", "gtm_dialled"
 """Counts the TCP and TLS connections that end with one of `CONNECTION_FLAGS`, by the service dialled."""
 LISTENER_TAG = "gtm_listener"
+OUTSIDE_STAT, CALLER_KIND_TAG, CLOSED_HOST_TAG = (
+    f"{names.ERRORS_STAT}_of_ingress",
+    "gtm_caller_kind",
+    "gtm_closed_host",
+)
+"""Counts the requests of partners and of plaintext callers for a port that is not open to them."""
 _BLACKHOLE_FLAG, _UNREACHABLE_FLAGS = "NC", ("UH", "UF")
 CONNECTION_FLAGS = (_BLACKHOLE_FLAG, *_UNREACHABLE_FLAGS)
 _GRPC_UNIMPLEMENTED = "12"
@@ -38,6 +44,19 @@ def read_denied_ports(counters: Iterable[tuple[Mapping[str, str], int]]) -> froz
     """Return the ports that have closed a connection, from the (tags, increase) pairs of a load report."""
     ports = (tags.get(DENIED_PORT_TAG, "") for tags, count in counters if count > 0)
     return frozenset(int(port) for port in ports if port.isdecimal())
+
+
+def read_ingress_denials(
+    counters: Iterable[tuple[Mapping[str, str], int]],
+) -> Iterator[tuple[str, ServiceName]]:
+    """Read the denied partners and plaintext callers from the (tags, increase) pairs of a load report."""
+    for tags, count in counters:
+        if (
+            count > 0
+            and CLOSED_HOST_TAG in tags
+            and (service := names.virtual_host_service(tags[CLOSED_HOST_TAG]))
+        ):
+            yield Denial.NOT_OPEN.at(tags.get(CALLER_KIND_TAG, "")), str(service)
 
 
 def read_denials(

@@ -20,6 +20,9 @@ from gtm.xds.resources.names import REASON_METADATA, collector_cluster
 from gtm.xds.resources.proto import boolean, pack, proto_duration, uint32
 
 _MILLION = 1_000_000
+_URL_TAG = "http.url"
+_MAX_PATH_LENGTH = 256
+"""Envoy's default."""
 _Tag = custom_tag_pb2.CustomTag
 
 
@@ -50,6 +53,22 @@ def add_tracer(
     if not tracer.sample_by_request_id:
         ids = uuid_pb2.UuidRequestIdConfig(use_request_id_for_trace_sampling=boolean(False))
         connection_manager.request_id_extension.typed_config.CopyFrom(pack(ids))
+
+
+def omit_queries(connection_manager: hcm_pb2.HttpConnectionManager, *, can_format_tags: bool) -> None:
+    """Keep the query, which may hold a token, out of a tracer's spans.
+
+    Envoy's own URL tag can only be cut to a length, so it loses the whole path. A custom tag with the same
+    name then replaces it, if the Envoy can format tags.
+    """
+    tracing = connection_manager.tracing
+    length = (
+        tracing.max_path_tag_length.value if tracing.HasField("max_path_tag_length") else _MAX_PATH_LENGTH
+    )
+    tracing.max_path_tag_length.CopyFrom(uint32(0))
+    if can_format_tags and length and not any(tag.tag == _URL_TAG for tag in tracing.custom_tags):
+        url = f"%REQ(X-FORWARDED-PROTO)%://%REQ(:AUTHORITY)%%PATH(NQ:ORIG_OR_PATH):{length}%"
+        tracing.custom_tags.add(tag=_URL_TAG, value=url)
 
 
 def set_route_sampling(host: route_components_pb2.VirtualHost, sampling: Sampling) -> None:

@@ -45,7 +45,7 @@ def peer(spec: str, name: str = "a", namespace: str = "shop") -> str:
     return f"""
 apiVersion: security.istio.io/v1
 kind: PeerAuthentication
-metadata: {{namespace: {namespace}, name: {name}}}
+metadata: {{namespace: {namespace}, name: {name}, annotations: {{gtm.internal/plaintext-ingress: "true"}}}}
 spec: {{{spec}}}
 """
 
@@ -198,7 +198,7 @@ def test_ineffective_settings_and_plaintext_access_are_reported(
 
 def test_relaxing_mtls_warns_that_gateways_still_use_it_and_gives_a_hint() -> None:
     disabled = peer(f"{WEB}, {ports(http='DISABLE')}")
-    for texts, remedy in (([disabled], "AuthorizationPolicy"), ([GUARD, disabled], "to Istio")):
+    for texts, remedy in (([disabled], "AuthorizationPolicy"), ([GUARD, disabled], "remove the annotation")):
         (found,) = [each for each in analyze(load(*texts)) if each.document.startswith("PeerAuth")]
         assert found.message.endswith("gateways still use mutual TLS")
         assert remedy in found.hint

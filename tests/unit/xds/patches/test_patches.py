@@ -394,7 +394,8 @@ def test_a_filter_before_rbac_also_precedes_it_for_plaintext_callers(
     fleet: Fleet,
 ) -> None:
     opened = policy_document(
-        "apiVersion: security.istio.io/v1\nkind: PeerAuthentication\nmetadata: {namespace: shop, name: web}\n"
+        "apiVersion: security.istio.io/v1\nkind: PeerAuthentication\n"
+        "metadata: {namespace: shop, name: web, annotations: {gtm.internal/plaintext-ingress: 'true'}}\n"
         "spec: {selector: {matchLabels: {app: web}}, mtls: {mode: PERMISSIVE}}"
     )
     asks = patch(
