@@ -103,7 +103,8 @@ spec:
                 type: string
                 maxLength: 1048576
               inbound:
-                description: Partner callers and the local services that they may call.
+                description: Partner callers and the local services that they may call. They get each service's first port.
+                  The annotation `gtm.internal/shared-ports` lists further ports, as in `shop/orders:9090,shop/cart:8081`.
                 type: array
                 items:
                   description: Grants partner callers access to local services. Callers that are not listed are denied.
@@ -181,8 +182,8 @@ spec:
                           pattern: ^([a-z0-9_]([a-z0-9_-]{0,61}[a-z0-9])?\.)+[a-z0-9]([a-z0-9-]{0,61}[a-z0-9])?$
                           maxLength: 253
                         furtherPorts:
-                          description: Additional ports, reached as `<host>:<port>`. The partner must run gtm. Like the first
-                            port, they support only HTTP and gRPC.
+                          description: Additional ports, reached as `<host>:<port>`. The partner must run gtm and share these
+                            ports. Like the first port, they support only HTTP and gRPC.
                           type: array
                           maxItems: 100
                           items:

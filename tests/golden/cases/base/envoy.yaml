@@ -1128,6 +1128,15 @@ Listener:
               stat_prefix: gtm_attempts
           common_http_protocol_options:
             max_headers_count: 500
+          early_header_mutation_extensions:
+          - name: gtm.vouched_headers
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
+              mutations:
+              - remove_on_match:
+                  key_matcher:
+                    safe_regex:
+                      regex: ^x(?:-gtm-(?:h(?:o(?:p(?:s[!-~][!-~]*|[^s][!-~]*)?|[^p][!-~]*)?|[^o][!-~]*)?|[^h][!-~]*)?|(?:[!-,.^-`|~]gtm[!-.^-`|~]|-gtm[!-,.^-`|~])[!-~]*|(?:[!-,.^-`|~]envoy[!-.^-`|~]|-envoy[!-,.^-`|~])[!-~]*|-gtm-[!-~]*[!-,.^-`|~][!-~]*|-envoy-[!-~]*[!-,.^-`|~][!-~]*|(?:[!-,.^-`|~]forwarded[!-.^-`|~]for|-forwarded[!-,.^-`|~]for)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]proto|-forwarded[!-,.^-`|~]proto)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]client[!-.^-`|~]cert|-forwarded(?:[!-,.^-`|~]client[!-.^-`|~]cert|-client[!-,.^-`|~]cert))|(?:[!-,.^-`|~]request[!-.^-`|~]id|-request[!-,.^-`|~]id))
           http2_protocol_options:
             allow_connect: true
             initial_connection_window_size: 1073741824
@@ -2151,6 +2160,7 @@ Listener:
                   header:
                     key: x-envoy-downstream-service-cluster
                     value: '%DOWNSTREAM_PEER_URI_SAN%'
+              - remove: x-gtm-caller
           forward_client_cert_details: SANITIZE_SET
           http1_safe_max_connection_duration: true
           http2_protocol_options:
@@ -3273,6 +3283,15 @@ Listener:
                     value_format: public
                 value_fixed: '1'
               stat_prefix: gtm_attempts
+          early_header_mutation_extensions:
+          - name: gtm.vouched_headers
+            typed_config:
+              '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
+              mutations:
+              - remove_on_match:
+                  key_matcher:
+                    safe_regex:
+                      regex: ^x(?:-gtm-(?:h(?:o(?:p(?:s[!-~][!-~]*|[^s][!-~]*)?|[^p][!-~]*)?|[^o][!-~]*)?|[^h][!-~]*)?|(?:[!-,.^-`|~]gtm[!-.^-`|~]|-gtm[!-,.^-`|~])[!-~]*|(?:[!-,.^-`|~]envoy[!-.^-`|~]|-envoy[!-,.^-`|~])[!-~]*|-gtm-[!-~]*[!-,.^-`|~][!-~]*|-envoy-[!-~]*[!-,.^-`|~][!-~]*|(?:[!-,.^-`|~]forwarded[!-.^-`|~]for|-forwarded[!-,.^-`|~]for)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]proto|-forwarded[!-,.^-`|~]proto)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]client[!-.^-`|~]cert|-forwarded(?:[!-,.^-`|~]client[!-.^-`|~]cert|-client[!-,.^-`|~]cert))|(?:[!-,.^-`|~]request[!-.^-`|~]id|-request[!-,.^-`|~]id))
           http2_protocol_options:
             allow_connect: true
             initial_connection_window_size: 1073741824

@@ -81,16 +81,67 @@ Listener:
                         value_format: :%UPSTREAM_CLUSTER_RAW%
                     value_fixed: '1'
                   stat_prefix: gtm_attempts
+              - filter:
+                  and_filter:
+                    filters:
+                    - or_filter:
+                        filters:
+                        - status_code_filter:
+                            comparison:
+                              value:
+                                default_value: 403
+                        - and_filter:
+                            filters:
+                            - header_filter:
+                                header:
+                                  name: content-type
+                                  string_match:
+                                    prefix: application/grpc
+                            - grpc_status_filter:
+                                exclude: true
+                                statuses:
+                                - OK
+                            - extension_filter:
+                                name: envoy.access_loggers.extension_filters.cel
+                                typed_config:
+                                  '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                                  expression: ('grpc-status' in response.headers && response.headers['grpc-status']
+                                    != '0') || ('grpc-status' in response.trailers && response.trailers['grpc-status']
+                                    != '0')
+                    - extension_filter:
+                        name: envoy.access_loggers.extension_filters.cel
+                        typed_config:
+                          '@type': type.googleapis.com/envoy.extensions.access_loggers.filters.cel.v3.ExpressionFilter
+                          expression: response.code_details in ['rbac_access_denied_matched_policy[nobody-else]',
+                            'rbac_access_denied_matched_policy[none]']
+                name: envoy.access_loggers.stats
+                typed_config:
+                  '@type': type.googleapis.com/envoy.extensions.access_loggers.stats.v3.Config
+                  counters:
+                  - stat:
+                      name: errors_of_ingress
+                      tags:
+                      - name: gtm_caller_kind
+                        value_format: plaintext
+                      - name: gtm_closed_host
+                        value_format: '%CEL(xds.virtual_host_name)%'
+                    value_fixed: '1'
+                  stat_prefix: gtm_attempts
               common_http_protocol_options:
                 max_headers_count: 500
               early_header_mutation_extensions:
-              - name: envoy.http.early_header_mutation.header_mutation
+              - name: gtm.vouched_headers
                 typed_config:
                   '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
                   mutations:
                   - remove_on_match:
                       key_matcher:
-                        prefix: x-gtm-
+                        safe_regex:
+                          regex: ^x(?:-gtm-[!-~]*|(?:[!-,.^-`|~]gtm[!-.^-`|~]|-gtm[!-,.^-`|~])[!-~]*|(?:[!-,.^-`|~]envoy[!-.^-`|~]|-envoy[!-,.^-`|~])[!-~]*|-gtm-[!-~]*[!-,.^-`|~][!-~]*|-envoy-[!-~]*[!-,.^-`|~][!-~]*|(?:[!-,.^-`|~]forwarded[!-.^-`|~]for|-forwarded[!-,.^-`|~]for)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]proto|-forwarded[!-,.^-`|~]proto)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]client[!-.^-`|~]cert|-forwarded(?:[!-,.^-`|~]client[!-.^-`|~]cert|-client[!-,.^-`|~]cert))|(?:[!-,.^-`|~]request[!-.^-`|~]id|-request[!-,.^-`|~]id))
+              - name: envoy.http.early_header_mutation.header_mutation
+                typed_config:
+                  '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
+                  mutations:
                   - remove: x-envoy-downstream-service-cluster
                   - append:
                       append_action: OVERWRITE_IF_EXISTS_OR_ADD

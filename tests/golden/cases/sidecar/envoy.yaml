@@ -96,15 +96,19 @@ Listener:
           envoy.filters.network.http_connection_manager:
             typed_config:
               early_header_mutation_extensions:
-              - name: envoy.http.early_header_mutation.header_mutation
-                typed_config:
-                  '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
-                  mutations:
-                  - append:
-                      append_action: OVERWRITE_IF_EXISTS_OR_ADD
-                      header:
-                        key: x-gtm-caller
-                        value: spiffe://eu.cluster.gtm.internal;%DOWNSTREAM_PEER_URI_SAN%
+                (order):
+                - gtm.vouched_headers
+                - envoy.http.early_header_mutation.header_mutation
+                envoy.http.early_header_mutation.header_mutation:
+                  name: envoy.http.early_header_mutation.header_mutation
+                  typed_config:
+                    '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
+                    mutations:
+                    - append:
+                        append_action: OVERWRITE_IF_EXISTS_OR_ADD
+                        header:
+                          key: x-gtm-caller
+                          value: spiffe://eu.cluster.gtm.internal;%DOWNSTREAM_PEER_URI_SAN%
               http_filters:
                 (order):
                 - gtm.caller
@@ -453,6 +457,14 @@ Listener:
               max_connection_duration: 3600s
               max_headers_count: 500
             early_header_mutation_extensions:
+            - name: gtm.vouched_headers
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
+                mutations:
+                - remove_on_match:
+                    key_matcher:
+                      safe_regex:
+                        regex: ^x(?:-gtm-(?:h(?:o(?:p(?:s[!-~][!-~]*|[^s][!-~]*)?|[^p][!-~]*)?|[^o][!-~]*)?|o(?:r(?:i(?:g(?:i(?:n(?:a(?:l[!-~][!-~]*|[^l][!-~]*)?|[^a][!-~]*)?|[^n][!-~]*)?|[^i][!-~]*)?|[^g][!-~]*)?|[^i][!-~]*)?|[^r][!-~]*)?|[^ho][!-~]*)?|(?:[!-,.^-`|~]gtm[!-.^-`|~]|-gtm[!-,.^-`|~])[!-~]*|(?:[!-,.^-`|~]envoy[!-.^-`|~]|-envoy[!-,.^-`|~])[!-~]*|-gtm-[!-~]*[!-,.^-`|~][!-~]*|-envoy-[!-~]*[!-,.^-`|~][!-~]*|(?:[!-,.^-`|~]forwarded[!-.^-`|~]for|-forwarded[!-,.^-`|~]for)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]proto|-forwarded[!-,.^-`|~]proto)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]client[!-.^-`|~]cert|-forwarded(?:[!-,.^-`|~]client[!-.^-`|~]cert|-client[!-,.^-`|~]cert))|(?:[!-,.^-`|~]request[!-.^-`|~]id|-request[!-,.^-`|~]id))
             - name: envoy.http.early_header_mutation.header_mutation
               typed_config:
                 '@type': type.googleapis.com/envoy.extensions.http.early_header_mutation.header_mutation.v3.HeaderMutation
@@ -1185,6 +1197,7 @@ Listener:
                         header:
                           key: x-envoy-downstream-service-cluster
                           value: '%DOWNSTREAM_PEER_URI_SAN%'
+                    - remove: x-gtm-caller
                 '[1]':
                   name: envoy.http.early_header_mutation.header_mutation
                   typed_config:
@@ -1534,6 +1547,10 @@ Sidecar injected:shop/web:
                       substitution: \1\3\2
                   remove: true
             - disabled: true
+              name: gtm.direct_callers
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+            - disabled: true
               name: gtm.jwt
               typed_config:
                 '@type': type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication
@@ -1686,6 +1703,10 @@ Sidecar injected:shop/web:
                       substitution: \1\3\2
                   remove: true
             - disabled: true
+              name: gtm.direct_callers
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+            - disabled: true
               name: gtm.jwt
               typed_config:
                 '@type': type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication
@@ -1835,6 +1856,10 @@ Sidecar injected:shop/web:
                           (spiffe://[a-z0-9._-]+) \C*|\C*)$
                       substitution: \1\3\2
                   remove: true
+            - disabled: true
+              name: gtm.direct_callers
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
             - disabled: true
               name: gtm.jwt
               typed_config:
@@ -1987,6 +2012,10 @@ Sidecar injected:shop/web:
                           (spiffe://[a-z0-9._-]+) \C*|\C*)$
                       substitution: \1\3\2
                   remove: true
+            - disabled: true
+              name: gtm.direct_callers
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
             - disabled: true
               name: gtm.jwt
               typed_config:
@@ -2243,6 +2272,15 @@ Sidecar injected:shop/web:
                         '@type': type.googleapis.com/envoy.config.rbac.v3.Action
                         action: DENY
                         name: nothing-fits
+            gtm.direct_callers:
+              '@type': type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutationPerRoute
+              mutations:
+                request_mutations:
+                - remove_on_match:
+                    key_matcher:
+                      safe_regex:
+                        regex: ^x(?:-gtm-(?:h(?:o(?:p(?:s[!-~][!-~]*|[^s][!-~]*)?|[^p][!-~]*)?|[^o][!-~]*)?|p(?:e(?:e(?:r[!-~][!-~]*|[^r][!-~]*)?|[^e][!-~]*)?|[^e][!-~]*)?|[^hp][!-~]*)?|(?:[!-,.^-`|~]gtm[!-.^-`|~]|-gtm[!-,.^-`|~])[!-~]*|(?:[!-,.^-`|~]envoy[!-.^-`|~]|-envoy[!-,.^-`|~])[!-~]*|-gtm-[!-~]*[!-,.^-`|~][!-~]*|-envoy-[!-~]*[!-,.^-`|~][!-~]*|(?:[!-,.^-`|~]forwarded[!-.^-`|~]for|-forwarded[!-,.^-`|~]for)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]proto|-forwarded[!-,.^-`|~]proto)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]client[!-.^-`|~]cert|-forwarded(?:[!-,.^-`|~]client[!-.^-`|~]cert|-client[!-,.^-`|~]cert))|(?:[!-,.^-`|~]request[!-.^-`|~]id|-request[!-,.^-`|~]id))
+                - remove: x-envoy-external-address
     outbound|shop/web|80:
       name: outbound|shop/web|80
       virtual_hosts:
@@ -2389,6 +2427,15 @@ Sidecar injected:shop/web:
                         '@type': type.googleapis.com/envoy.config.rbac.v3.Action
                         action: DENY
                         name: nothing-fits
+            gtm.direct_callers:
+              '@type': type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutationPerRoute
+              mutations:
+                request_mutations:
+                - remove_on_match:
+                    key_matcher:
+                      safe_regex:
+                        regex: ^x(?:-gtm-(?:h(?:o(?:p(?:s[!-~][!-~]*|[^s][!-~]*)?|[^p][!-~]*)?|[^o][!-~]*)?|p(?:e(?:e(?:r[!-~][!-~]*|[^r][!-~]*)?|[^e][!-~]*)?|[^e][!-~]*)?|[^hp][!-~]*)?|(?:[!-,.^-`|~]gtm[!-.^-`|~]|-gtm[!-,.^-`|~])[!-~]*|(?:[!-,.^-`|~]envoy[!-.^-`|~]|-envoy[!-,.^-`|~])[!-~]*|-gtm-[!-~]*[!-,.^-`|~][!-~]*|-envoy-[!-~]*[!-,.^-`|~][!-~]*|(?:[!-,.^-`|~]forwarded[!-.^-`|~]for|-forwarded[!-,.^-`|~]for)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]proto|-forwarded[!-,.^-`|~]proto)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]client[!-.^-`|~]cert|-forwarded(?:[!-,.^-`|~]client[!-.^-`|~]cert|-client[!-,.^-`|~]cert))|(?:[!-,.^-`|~]request[!-.^-`|~]id|-request[!-,.^-`|~]id))
+                - remove: x-envoy-external-address
 Sidecar shop/web:
   Cluster:
     inbound|9080:
@@ -2494,6 +2541,10 @@ Sidecar shop/web:
                           (spiffe://[a-z0-9._-]+) \C*|\C*)$
                       substitution: \1\3\2
                   remove: true
+            - disabled: true
+              name: gtm.direct_callers
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
             - disabled: true
               name: gtm.jwt
               typed_config:
@@ -2646,6 +2697,10 @@ Sidecar shop/web:
                           (spiffe://[a-z0-9._-]+) \C*|\C*)$
                       substitution: \1\3\2
                   remove: true
+            - disabled: true
+              name: gtm.direct_callers
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
             - disabled: true
               name: gtm.jwt
               typed_config:
@@ -2964,3 +3019,12 @@ Sidecar shop/web:
                         '@type': type.googleapis.com/envoy.config.rbac.v3.Action
                         action: DENY
                         name: nothing-fits
+            gtm.direct_callers:
+              '@type': type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutationPerRoute
+              mutations:
+                request_mutations:
+                - remove_on_match:
+                    key_matcher:
+                      safe_regex:
+                        regex: ^x(?:-gtm-(?:h(?:o(?:p(?:s[!-~][!-~]*|[^s][!-~]*)?|[^p][!-~]*)?|[^o][!-~]*)?|p(?:e(?:e(?:r[!-~][!-~]*|[^r][!-~]*)?|[^e][!-~]*)?|[^e][!-~]*)?|[^hp][!-~]*)?|(?:[!-,.^-`|~]gtm[!-.^-`|~]|-gtm[!-,.^-`|~])[!-~]*|(?:[!-,.^-`|~]envoy[!-.^-`|~]|-envoy[!-,.^-`|~])[!-~]*|-gtm-[!-~]*[!-,.^-`|~][!-~]*|-envoy-[!-~]*[!-,.^-`|~][!-~]*|(?:[!-,.^-`|~]forwarded[!-.^-`|~]for|-forwarded[!-,.^-`|~]for)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]proto|-forwarded[!-,.^-`|~]proto)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]client[!-.^-`|~]cert|-forwarded(?:[!-,.^-`|~]client[!-.^-`|~]cert|-client[!-,.^-`|~]cert))|(?:[!-,.^-`|~]request[!-.^-`|~]id|-request[!-,.^-`|~]id))
+                - remove: x-envoy-external-address

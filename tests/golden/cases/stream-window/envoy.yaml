@@ -515,6 +515,7 @@ Listener:
                     header:
                       key: x-envoy-downstream-service-cluster
                       value: '%DOWNSTREAM_PEER_URI_SAN%'
+                - remove: x-gtm-caller
             forward_client_cert_details: SANITIZE_SET
             http1_safe_max_connection_duration: true
             http2_protocol_options:

@@ -51,7 +51,9 @@ Listener:
                       path:
                       - key: reason
                   tag: gtm.reason
-                max_path_tag_length: 256
+                - tag: http.url
+                  value: '%REQ(X-FORWARDED-PROTO)%://%REQ(:AUTHORITY)%%PATH(NQ:ORIG_OR_PATH):256%'
+                max_path_tag_length: 0
                 overall_sampling:
                   value: 100.0
                 provider:
@@ -91,7 +93,9 @@ Listener:
                       path:
                       - key: reason
                   tag: gtm.reason
-                max_path_tag_length: 256
+                - tag: http.url
+                  value: '%REQ(X-FORWARDED-PROTO)%://%REQ(:AUTHORITY)%%PATH(NQ:ORIG_OR_PATH):256%'
+                max_path_tag_length: 0
                 overall_sampling:
                   value: 100.0
                 provider:
@@ -131,7 +135,9 @@ Listener:
                       path:
                       - key: reason
                   tag: gtm.reason
-                max_path_tag_length: 256
+                - tag: http.url
+                  value: '%REQ(X-FORWARDED-PROTO)%://%REQ(:AUTHORITY)%%PATH(NQ:ORIG_OR_PATH):256%'
+                max_path_tag_length: 0
                 overall_sampling:
                   value: 100.0
                 provider:
