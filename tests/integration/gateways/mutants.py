@@ -95,6 +95,8 @@ def written(specs: dict[str, Any]) -> str:
         kind, *namespace, name = key.split("/")
         version = VERSIONS.get(kind, (API_VERSION,))[-1 if "listeners" in spec else 0]
         metadata = {"name": name, "namespace": (namespace or ["shop"])[0] or None}
+        if kind == "PeerAuthentication":
+            metadata["annotations"] = {"gtm.internal/plaintext-ingress": "true"}
         items.append({"apiVersion": version, "kind": kind, "metadata": metadata, "spec": spec})
     return json.dumps({"kind": "List", "items": items})
 
