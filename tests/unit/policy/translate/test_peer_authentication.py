@@ -118,14 +118,15 @@ def istio(peers: Sequence[tuple[str, bool, str, dict[int, str]]], port: int) -> 
 
 
 @settings(max_examples=tries(800), deadline=None)
-@given(peers=st.lists(PEERS, max_size=6))
+@given(peers=st.lists(PEERS, max_size=6), opens=st.sampled_from(["true", "true", "false", "True", None]))
 def test_the_mode_matches_istio_and_only_a_policy_with_a_selector_allows_plaintext(
-    peers: list[tuple[str, bool, str, dict[int, str]]],
+    peers: list[tuple[str, bool, str, dict[int, str]]], opens: str | None
 ) -> None:
+    annotations = {} if opens is None else {"gtm.internal/plaintext-ingress": opens}
     documents = [
         PeerAuthentication.model_validate(
             {
-                "metadata": {"namespace": namespace, "name": f"n{index}"},
+                "metadata": {"namespace": namespace, "name": f"n{index}", "annotations": annotations},
                 "spec": {
                     "mtls": {"mode": mode},
                     "portLevelMtls": {number: {"mode": said} for number, said in by_port.items()},
@@ -140,7 +141,8 @@ def test_the_mode_matches_istio_and_only_a_policy_with_a_selector_allows_plainte
         found, wanted = effective_mtls(WEB_SERVICE, port, documents), istio(peers, port)
         assert (found.mode if found is not None else "UNSET") == wanted
         alone = istio(ours, port)
-        assert (port in plaintext_ports(WEB_SERVICE, documents)) == (alone in {"PERMISSIVE", "DISABLE"})
+        is_open = opens == "true" and alone in {"PERMISSIVE", "DISABLE"}
+        assert (port in plaintext_ports(WEB_SERVICE, documents)) == is_open
 
 
 def told(*texts: str) -> list[str]:
