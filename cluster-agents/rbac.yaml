@@ -5,7 +5,7 @@ kind: ClusterRole
 metadata:
   name: gtm-agent
 rules:
-  # Exported Services, their load balancers and their endpoints. Only the metadata of pods is read, for subsets.
+  # Exported Services, their load balancers and their endpoints. Only the metadata of pods is read, for policies and subsets.
   - apiGroups: [""]
     resources: [services, nodes, pods]
     verbs: [list, watch]

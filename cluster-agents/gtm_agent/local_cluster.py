@@ -245,6 +245,7 @@ class AgentLocalComponents:
 
     def _on_gateways_changed(self) -> None:
         self.gates.gateways_changed()
+        self.merger.gateways_changed()
         self.report_updates.gateways_changed()
 
     def _set_up_injection(self, identities: AgentIdentityFiles) -> None:
@@ -253,8 +254,9 @@ class AgentLocalComponents:
         self._network: NetworkWatch | None = None
         self._interception: InterceptionReporter | None = None
         sidecars = self._settings.sidecars
-        if sidecars and sidecars.injection and self.kubernetes and isinstance(self.source, KubernetesSource):
+        if isinstance(self.source, KubernetesSource) and (self._settings.gateways or sidecars):
             self.source.require_labels()
+        if sidecars and sidecars.injection and self.kubernetes and isinstance(self.source, KubernetesSource):
             self._webhook = InjectionWebhook(
                 sidecars.injection,
                 self._settings.cluster,

@@ -126,6 +126,8 @@ class DiscoveredEndpoint:
     """The host name that the source gave instead of an IP address. The observer resolves it to `address`."""
     is_starting: bool = False
     """Whether this is a new pod that has not been ready yet."""
+    lacks_labels: bool = False
+    """Whether this is a pod that the source has not seen, so that `labels` is incomplete."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

@@ -6,20 +6,26 @@ The check runs in the client, because the managers of the previous release do no
 
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
+from typing import NamedTuple
 
 import msgspec
 
 from gtm import __version__
 from gtm.api.client import ApiClient
 from gtm.model.document import Document, GlobalService
+from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
 from gtm.model.release import release_of
 from gtm.model.report import ServiceReport
+from gtm.policy.closed_access.endpoint_policies import unevaluated_selectors
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.closed_access.released import ENFORCED_CAUSES
 from gtm.policy.closed_access.report import is_in_effect, unaccepted_closed_access
 from gtm.policy.costs.callers import is_client_only
+from gtm.policy.finding import Finding
 from gtm.policy.multicluster.implicit_services import IMPLIED_BY_ANNOTATION
+from gtm.policy.translate.authorization import SecurityPolicy
 from gtm.policy.translate.document_set import GatewayUse, build_document_set
+from gtm.policy.translate.endpoint_groups import with_gateway_use
 from gtm.store import codec
 
 _TIMEOUT_S = 300.0
@@ -36,33 +42,44 @@ async def runs_older_release(client: ApiClient) -> bool:
     return any(map(is_older_release, [(await client.get("status"))["version"], *versions]))
 
 
-async def closed_by_upgrade(client: ApiClient, manifests: Sequence[Document] = ()) -> list[ClosedAccess]:
-    """Return the closures that the minimum version does not enforce yet.
+class UpgradeEffects(NamedTuple):
+    closed: list[ClosedAccess]
+    """The closures that the minimum version does not enforce yet."""
+    unevaluated: list[Finding]
+    """The selectors whose effect is unknown until the agents are upgraded."""
 
-    Check the stored resources alone too, because the fleet runs them until the manifests are applied.
-    """
+
+async def check_upgrade(client: ApiClient, manifests: Sequence[Document] = ()) -> UpgradeEffects:
+    """Check the stored resources alone too, because the fleet runs them until the manifests are applied."""
     stored = await _stored_documents(client)
-    has_gateways = bool(await client.get("gateways", _TIMEOUT_S))
+    services = [each for each in stored if isinstance(each, GlobalService)]
+    use = GatewayUse(has_gateways=bool(await client.get("gateways", _TIMEOUT_S)))
+    # Only these services' reports are needed to find the closures, and each costs a request.
+    guarded = {each.metadata.namespace for each in (*stored, *manifests) if isinstance(each, SecurityPolicy)}
+    use = await _with_reports(
+        client, use, (each for each in services if {each.metadata.namespace, ROOT_NAMESPACE} & guarded)
+    )
     found: list[ClosedAccess] = []
+    unevaluated: list[Finding] = []
     for documents in (stored, [*stored, *manifests]) if manifests else (stored,):
         by_key = {document.key: document for document in documents}
-        resources = build_document_set(list(by_key.values()))
-        resources = replace(resources, gateway_use=GatewayUse(has_gateways=has_gateways))
+        resources = with_gateway_use(build_document_set(list(by_key.values())), use)
         found += (each for each in unaccepted_closed_access(resources) if each.cause not in ENFORCED_CAUSES)
-    affected = {service for closed in found for service in closed.services}
-    services = (each for each in stored if isinstance(each, GlobalService) and each.service in affected)
-    use = replace(await _use_by(client, services), has_gateways=has_gateways)
-    return [closed for closed in found if is_in_effect(closed, use)]
+        unevaluated += unevaluated_selectors(resources)
+    affected = {service for closed in found for service in closed.services} - use.reports.keys()
+    use = await _with_reports(client, use, (each for each in services if each.service in affected))
+    return UpgradeEffects([closed for closed in found if is_in_effect(closed, use)], unevaluated)
 
 
-async def _use_by(client: ApiClient, services: Iterable[GlobalService]) -> GatewayUse:
-    planned, bypassing, clusters = (await client.get("plan", _TIMEOUT_S))["services"], set(), {}
+async def _with_reports(client: ApiClient, use: GatewayUse, services: Iterable[GlobalService]) -> GatewayUse:
+    planned = (await client.get("plan", _TIMEOUT_S))["services"]
+    reports, bypassing = dict(use.reports), set(use.bypassing_services)
     for service in (each for each in services if str(each.service) in planned):
-        reports = (await client.get(f"services/{service.service}", _TIMEOUT_S))["reports"]
-        clusters[service.service] = frozenset(reports)
-        if is_client_only(service.spec, msgspec.convert(reports, dict[str, ServiceReport]).values()):
+        response = await client.get(f"services/{service.service}", _TIMEOUT_S)
+        reports[service.service] = msgspec.convert(response["reports"], dict[str, ServiceReport])
+        if is_client_only(service.spec, reports[service.service].values()):
             bypassing.add(service.service)
-    return GatewayUse(bypassing_services=frozenset(bypassing), clusters_by_service=clusters)
+    return replace(use, bypassing_services=frozenset(bypassing), reports=reports)
 
 
 async def _stored_documents(client: ApiClient) -> list[Document]:

@@ -6,7 +6,6 @@ the way that the default does. An outage that already has an incident joins that
 A default can close access long after the last change, so that change is not blamed for the denied calls.
 """
 
-import dataclasses
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
@@ -26,7 +25,7 @@ from gtm.model.public_https import ListenersWithoutHttps, listeners_without_http
 from gtm.model.reason import Reason
 from gtm.model.recent_changes import RecentChange
 from gtm.model.world import World
-from gtm.policy.analysis.lockouts import ResourcesKey
+from gtm.policy.analysis.resources_key import ResourcesKey, resources_key
 from gtm.policy.closed_access.private_ranges import find_denying_clusters
 from gtm.policy.closed_access.record import INCIDENT_KIND, ClosedAccess
 from gtm.policy.closed_access.report import (
@@ -36,7 +35,9 @@ from gtm.policy.closed_access.report import (
     unaccepted_closed_access,
 )
 from gtm.policy.translate.document_set import GatewayUse, build_document_set
+from gtm.policy.translate.endpoint_groups import with_gateway_use
 from gtm.routing.calls import failing_callers
+from gtm.store import keys
 
 _BY_POLICY, _LOST_ROUTE = (Denial.POLICY, Denial.CLOSED), (Denial.NO_ROUTE, Denial.NOT_FOUND)
 DENIALS_BY_CAUSE: Mapping[str, Sequence[Denial]] = {
@@ -56,6 +57,9 @@ DENIALS_BY_CAUSE: Mapping[str, Sequence[Denial]] = {
     "gateway-claims": (Denial.POLICY,),
     "service-claims": (Denial.POLICY,),
     "gateway-connections": (Denial.CLOSED,),
+    "endpoint-labels": _BY_POLICY,
+    "canary-policies": _BY_POLICY,
+    "mixed-endpoints": _BY_POLICY,
     "unmet-tls": (Denial.UNREACHABLE,),
     "wildcard-tls": (Denial.UNREACHABLE,),
     "residency": (Denial.UNREACHABLE,),
@@ -132,9 +136,7 @@ def _denied(world: World, plan: RoutingPlan) -> Iterator[tuple[ClosedAccess, lis
                 by_port[port].add(cluster)
     if not (by_service or by_port):
         return
-    for closed in _closures(
-        ResourcesKey(id(world.documents), world), listeners_without_https(world.profiles)
-    ):
+    for closed in _closures(resources_key(world), listeners_without_https(world.profiles)):
         evidence = [
             _Evidence(denial, service, cluster)
             for service in map(str, closed.services)
@@ -173,8 +175,12 @@ def _closures(key: ResourcesKey, listeners: ListenersWithoutHttps) -> list[Close
     world = key.world
     by_age = sorted(world.documents, key=lambda name: (world.created.get(name, 0), name))
     resources = build_document_set([world.documents[name] for name in by_age])
-    use = GatewayUse(listeners_without_https=listeners)
-    return list(unaccepted_closed_access(dataclasses.replace(resources, gateway_use=use)))
+    use = GatewayUse(
+        listeners_without_https=listeners,
+        reports=world.services,
+        written_at=lambda name: world.revisions.get(keys.document(name)),
+    )
+    return list(unaccepted_closed_access(with_gateway_use(resources, use)))
 
 
 def _needs_forbidden_cluster(plan: RoutingPlan, name: ServiceName, caller: ClusterName) -> bool:

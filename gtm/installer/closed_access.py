@@ -2,7 +2,7 @@
 """Stops an upgrade that would close access, until the resources are fixed or the closure is accepted."""
 
 from gtm.api.client import ApiUnreachable
-from gtm.api.upgrade_check import closed_by_upgrade, is_older_release
+from gtm.api.upgrade_check import check_upgrade, is_older_release
 from gtm.installer.cluster import CommandFailed, InstallError
 from gtm.installer.installation import Installation
 from gtm.model.errors import StoreUnavailable
@@ -18,7 +18,7 @@ async def check_closed_access(installation: Installation) -> None:
         return
     try:
         async with installation.api.connect() as client:
-            found = await closed_by_upgrade(client)
+            found, unevaluated = await check_upgrade(client)
     except (ApiUnreachable, StoreUnavailable, CommandFailed, InstallError) as error:
         problem = f"cannot check which callers the upgrade would deny: {error}"
         if not installation.options.force:
@@ -27,6 +27,8 @@ async def check_closed_access(installation: Installation) -> None:
             ) from None
         installation.progress(f"warning: {problem}")
         return
+    for finding in unevaluated:
+        installation.progress(str(finding))
     accepted_causes = installation.options.accepted_causes
     for closed in found:
         severity = Severity.WARNING if closed.cause in accepted_causes else Severity.ERROR

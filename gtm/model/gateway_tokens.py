@@ -5,9 +5,11 @@ In every cluster, such a token is accepted and forwarded, but the service's poli
 Likewise, a token of a service's issuer never helps a client to pass the ingress gateway's policies.
 """
 
+from collections.abc import Iterable
 from dataclasses import replace
 
 from gtm.model.security import (
+    AccessCondition,
     AccessPolicy,
     AttributeMatch,
     RequestAttribute,
@@ -19,15 +21,19 @@ from gtm.model.security import (
 ISSUER_CLAIM = ("iss",)
 
 
+def is_from_issuers(issuers: Iterable[str]) -> AccessCondition:
+    """Return the condition that the validated token is from one of these issuers."""
+    return any_of_conditions(
+        AttributeMatch(RequestAttribute.CLAIM, "exact", issuer, ISSUER_CLAIM) for issuer in sorted(issuers)
+    )
+
+
 def with_own_claims(security: ServiceSecurity, gateway_security: ServiceSecurity) -> ServiceSecurity:
     """Return a service's policies for the public listener, which also validates the gateway's tokens."""
     own_issuers = {issuer.issuer for issuer in security.jwt_issuers}
     if not own_issuers or all(issuer.issuer in own_issuers for issuer in gateway_security.jwt_issuers):
         return security
-    is_own = any_of_conditions(
-        AttributeMatch(RequestAttribute.CLAIM, "exact", issuer, ISSUER_CLAIM)
-        for issuer in sorted(own_issuers)
-    )
+    is_own = is_from_issuers(own_issuers)
 
     def restrict(policies: tuple[AccessPolicy, ...]) -> tuple[AccessPolicy, ...]:
         return tuple(

@@ -32,6 +32,9 @@ def topology_labels(locality: Locality, cluster: str = "") -> dict[str, str]:
     return {key: value for key, value in labels.items() if value}
 
 
+TOPOLOGY_KEYS = frozenset(topology_labels(Locality("region", "zone", "sub-zone"), "cluster"))
+
+
 class Coordinates(msgspec.Struct, frozen=True):
     """Degrees; north and east are positive."""
 

@@ -7,6 +7,7 @@ from enum import StrEnum
 import msgspec
 
 from gtm.model.check_failure import CheckFailure, stored_failure
+from gtm.model.endpoint_labels import EndpointLabels
 from gtm.model.ids import (
     Digest,
     DocumentName,
@@ -256,6 +257,8 @@ class ServiceReport(msgspec.Struct, frozen=True, kw_only=True):
     """For a TCP service, the kind of check that rules out `singleActive: leader`, if any."""
     sidecar_ports: tuple[PortNumber, ...] | msgspec.UnsetType = msgspec.UNSET
     """The service ports that an injected sidecar intercepts at any endpoint that would get traffic."""
+    labels: EndpointLabels | msgspec.UnsetType = msgspec.UNSET
+    """The endpoints' labels and ports, which policies select by. Stored reports may lack them."""
 
     @property
     def hosts(self) -> tuple[str, ...]:

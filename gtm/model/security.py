@@ -181,6 +181,9 @@ class JwtIssuer:
     """Whether requests without a token are rejected."""
     public_listener_only: bool = False
     """Whether no gateway after the public listener validates the token."""
+    sets: tuple[int, ...] = ()
+    """If groups of endpoints have different issuers, the numbers of the sets that have this one.
+    Each set must accept a request. An issuer without numbers is in all sets."""
 
     @property
     def header_names(self) -> frozenset[str]:

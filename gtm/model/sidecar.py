@@ -40,6 +40,10 @@ class InjectedPort:
     as_tcp: InboundPort
 
 
+PortsByLabels = tuple[tuple[frozenset[tuple[str, str]], tuple[InjectedPort, ...]], ...]
+"""The labels of each group of a service's pods, with the ports and policies of that group."""
+
+
 class PodPolicy[CallersT](Struct, frozen=True, kw_only=True):
     """An ALLOW or DENY policy, as it applies to the ports of a pod that no service lists."""
 

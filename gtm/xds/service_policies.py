@@ -5,7 +5,7 @@ Also decides which service owns a host or gateway port that several request. Per
 """
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from typing import NamedTuple
 
@@ -36,6 +36,7 @@ from gtm.model.document.istio.destination_rule import (
 )
 from gtm.model.document.istio.mixer_quota import MixerDocument
 from gtm.model.document.istio.unmet_tls import if_sets_tls, index_tls_rules, traffic_policy_of
+from gtm.model.document.reported_service import ReportedService
 from gtm.model.document.resilience import SAFE_METHODS
 from gtm.model.errors import ErrorTrap
 from gtm.model.ids import DocumentKey, ServiceKey
@@ -56,6 +57,7 @@ from gtm.policy.translate.authorization import (
 )
 from gtm.policy.translate.authorization_tcp import connection_security, ingress_gateway_connection_security
 from gtm.policy.translate.egress_gateway import egress_gateway_names, remove_egress_hop
+from gtm.policy.translate.endpoint_groups import read_endpoints, with_endpoints
 from gtm.policy.translate.mixer_quota import MixerResources, quota_limits, read_mixer
 from gtm.policy.translate.peer_authentication import is_strict, may_have_plaintext_callers, plaintext_ports
 from gtm.policy.translate.public_routes import restrict_connection_rules, restrict_http_rules
@@ -155,7 +157,8 @@ def translate_services(
     claims = memo.call("", _resolve_claims, _conflicting_services(documents, memo))
     public_hosts = memo.map_items(_public_hosts, documents, claims.public_hosts)
     indexes, fleet_settings = _index_policies(world, by_kind, client_localities, memo)
-    resources = memo.map_items(_select_resources, documents, indexes)
+    reported = with_endpoints(documents, read_endpoints(world, memo), memo)
+    resources = memo.map_items(_select_resources, reported, indexes)
     subsets, gateways, grants = (
         memo.map_items(_subsets, resources),
         by_kind.of(Gateway),
@@ -173,7 +176,7 @@ def translate_services(
     )
     inputs = resources, routes, fleet_settings, public_hosts, claims.lost_gateway_ports
     known_failures = dict(failures or {})
-    services = memo.map_items(_build_or_close, documents, *inputs, known_failures)
+    services = memo.map_items(_build_or_close, reported, *inputs, known_failures)
     services = memo.map_items(_with_destinations, services, services)
     if added := {
         key: error for key, error in memo.map_items(_failure, services).items() if key not in known_failures
@@ -494,11 +497,31 @@ def _build_security(
             connections = replace(connections, strict_mtls=not port.is_http)
     return Security(
         requests=requests,
+        requests_by_subset=tuple(_subset_security(single_port_service, applied_policies, requests)),
         connections=connections,
         ingress_gateway=ingress_gateway,
         ingress_gateway_connections=ingress_gateway_connections,
         accepts_plaintext=accepts_plaintext,
     )
+
+
+def _subset_security(
+    single_port_service: GlobalService, applied_policies: _AppliedIstioResources, of_all: ServiceSecurity
+) -> Iterator[tuple[str, ServiceSecurity]]:
+    """Yield the request policies of the subsets whose endpoints do not have those of all endpoints."""
+    if not (of_all.has_any_policy and isinstance(single_port_service, ReportedService)):
+        return
+    rules = traffic_policy_of(
+        single_port_service, applied_policies.destination_rules, applied_policies.tls_rules
+    )
+    for subset in rules.subsets:
+        security = security_of(
+            single_port_service.with_labels(frozenset(dict(subset.labels).items())),
+            applied_policies.authorization_policies,
+            applied_policies.request_authentications,
+        )
+        if (security := replace(security, strict_mtls=of_all.strict_mtls)) != of_all:
+            yield subset.name, security
 
 
 def services_of(by_kind: DocumentsByKind, memo: Memo) -> Mapping[ServiceKey, GlobalService]:

@@ -423,15 +423,16 @@ def _envoy_clusters(
 
 def _sidecar_resources(catalog: Catalog, cluster: ClusterName, memo: Memo) -> dict[str, ResourcesByName]:
     domain = catalog.trust_bundles.trust_domains.get(cluster)
+    selectors = {each.name: each for each in [catalog.enforced_selectors] if each}
     if catalog.sidecars is None or domain is None:
-        return {}
+        return {SIDECAR: selectors} if selectors else {}
     exported = [
         (parts.service, _gateway_use(catalog, parts, cluster))
         for parts in catalog.services.values()
         if cluster in parts.exporting_clusters
     ]
     others = [parts.service for parts in catalog.services.values() if cluster not in parts.exporting_clusters]
-    resources = catalog.sidecars.resources(cluster, domain, exported, memo, others)
+    resources = catalog.sidecars.resources(cluster, domain, exported, memo, others) | selectors
     return {SIDECAR: resources} if resources else {}
 
 

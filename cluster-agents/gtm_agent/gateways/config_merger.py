@@ -48,6 +48,8 @@ SAVE_DELAY_S = 0.5
 """Delay before saving an assignment, which lets gateways go first and batches updates."""
 MAX_SAVE_CPU_FRACTION = 0.02
 """Maximum CPU fraction spent on saving. Large assignments are saved less often."""
+MAX_POLICY_WAIT_S = 20.0
+"""A stalled Envoy keeps new endpoints from the other gateways for at most this long."""
 MAX_LOGGED_ERRORS = 5
 """Maximum number of validation errors logged per assignment."""
 
@@ -86,6 +88,7 @@ class ConfigMerger:
         self._sent_snapshots: dict[str, XdsSnapshot] = {}
         self._validation_errors: list[str] = []
         self._is_merge_scheduled = False
+        self._policy_timer: asyncio.TimerHandle | None = None
         self._unsaved = asyncio.Event()
         self._save_lock = threading.Lock()
         cached = cache.load()
@@ -161,6 +164,18 @@ class ConfigMerger:
         """Schedule a merge after a key pair is replaced."""
         self._merge_soon()
 
+    def gateways_changed(self) -> None:
+        """Release the new endpoints whose policies all gateways now have."""
+        if self._policy_timer and not any(replicas.awaits_policies for replicas in self._replicas.values()):
+            self._release_endpoints()
+
+    def _release_endpoints(self) -> None:
+        if self._policy_timer:
+            self._policy_timer.cancel()
+        self._policy_timer = None
+        if self._pipeline.guard.confirm():
+            self._merge_soon()
+
     def _merge_soon(self) -> None:
         if not self._is_merge_scheduled:
             self._is_merge_scheduled = True
@@ -174,6 +189,8 @@ class ConfigMerger:
         if self.assignment is None or self._endpoints_by_service is None or is_waiting:
             self._changed_services |= changed
             return
+        # A gateway that still has its previous target must not confirm the new one.
+        timer, self._policy_timer = self._policy_timer, None
         with self._merge_duration.time():
             snapshots = self._build_snapshots(self.assignment, self._endpoints_by_service, changed)
             errors = self._validate(snapshots)
@@ -190,6 +207,10 @@ class ConfigMerger:
             for name, snapshot in snapshots.items():
                 self._sent_snapshots[name] = snapshot
                 self._replicas[name].set_target(add_wasm_modules(snapshot, self._modules))
+        if self._pipeline.guard.awaits_gateways:
+            loop = asyncio.get_running_loop()
+            self._policy_timer = timer or loop.call_later(MAX_POLICY_WAIT_S, self._release_endpoints)
+            self.gateways_changed()
 
     def _build_snapshots(
         self,

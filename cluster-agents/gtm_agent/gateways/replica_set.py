@@ -144,6 +144,10 @@ class GatewayReplicas:
         status = self.status
         return status.applied_digest == status.wanted_digest and "RouteConfiguration" in status.versions
 
+    @property
+    def awaits_policies(self) -> bool:
+        return any(session.awaits_policies for session in self._sessions.values())
+
     def restore_accepted(self, last_accepted: XdsSnapshot) -> None:
         """Restore the last known good resources from a previous run."""
         for session in self._sessions.values():

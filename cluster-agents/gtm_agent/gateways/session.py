@@ -146,6 +146,18 @@ class GatewaySession:
                 self.serving = replace(self.serving, **{listener.value: served_services.of(listener)})
         self._on_change()
 
+    @property
+    def awaits_policies(self) -> bool:
+        """Whether the Envoy is connected, and has not yet accepted the target's listeners and routes."""
+        published, acked = self._state.published, self._client.acked_by_type
+        if published is None or not self._client.connected:
+            return False
+        return bool(self._state.waiting_since_s) or any(
+            acked.get(type_url, {}).get(name) != resource.version
+            for type_url in (LISTENER, ROUTE)
+            for name, resource in published.of(type_url).items()
+        )
+
     def set_target(self, target_snapshot: XdsSnapshot) -> None:
         """Set the desired configuration, adapted to this Envoy's extensions."""
         self._target = self._pipeline.adapt(target_snapshot, self.extensions)

@@ -49,6 +49,8 @@ class ReportPublisher:
         self._deferred_timer: asyncio.TimerHandle | None = None
         self._last_deferred_at_s = 0.0
         self._listed = asyncio.Event()
+        self.listed_revision = 0
+        """The store's revision when the stored keys were last listed."""
         self._writes = Counter("gtm_publish_writes", "Keys put or deleted", registry=registry)
         self._errors = Counter("gtm_publish_errors", "Transactions that failed", registry=registry)
         self._commit_duration = Histogram(
@@ -132,6 +134,7 @@ class ReportPublisher:
         async for event in self._store.follow(self._prefix):
             if isinstance(event, Listing):
                 self._stored = {entry.key: (entry.value, entry.mod_revision) for entry in event.entries}
+                self.listed_revision = event.revision
                 self._listed.set()
                 self._wake.set()
             elif self._stored is not None:

@@ -13,6 +13,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from gtm.identity.trust_bundle import Bundle, render_bundle
+from gtm.model.endpoint_labels import EndpointLabels
 from gtm.model.errors import RecordError, WireError
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.report import ClusterProfile, Gateway, GatewayStatus, Served, ServiceReport
@@ -26,6 +27,7 @@ from gtm_agent.gateways.session import ServicesByListener
 from gtm_agent.health.gateway_checks import unsupported_check
 from gtm_agent.health.observer import ObservedService
 from gtm_agent.health.summary import ready_endpoints, summarize
+from gtm_agent.reporting._labels import LabelReporter
 from gtm_agent.reporting.etcd_writer import ReportPublisher
 
 _URGENT_AFTER_SWITCHOVER_S = 5.0
@@ -86,6 +88,7 @@ class ClusterReporter:
         self._gate_changes: dict[ServiceKey, str] = {}
         self._urgent_until_s = 0.0
         self._shard_counts: dict[ServiceKey, int] = {}
+        self._labels = LabelReporter(cluster)
 
     def set_region(self, region: str) -> None:
         """Set the cluster's region and republish the records that contain it."""
@@ -136,6 +139,7 @@ class ClusterReporter:
     def publish_services(self, changed_services: Iterable[ServiceKey]) -> None:
         observed_services = self._observed_services()
         gateway_health = self._gateway_health()
+        has_gateways = any(gateway_health.healthy.values()) or any(gateway_health.failing.values())
         for key in changed_services:
             observed = observed_services.get(key)
             report_key = keys.service_report(self._cluster, key)
@@ -143,6 +147,7 @@ class ClusterReporter:
             if observed is None:
                 self._served.pop(key, None)
                 self._gate_changes.pop(key, None)
+                self._labels.forget(key)
                 self._publisher.drop(report_key)
                 continue
             served = self._served[key] = self._served_by(key, observed, gateway_health)
@@ -150,6 +155,9 @@ class ClusterReporter:
             report = summarize(
                 observed.service, observed.evaluated_endpoints, served, self._region, subsets, self._cluster
             )
+            is_proxied = has_gateways and not observed.service.has_only_hosts
+            labels = self._labels.describe(observed.service, self._region) if is_proxied else EndpointLabels()
+            report = replace(report, labels=labels)
             if any(port.protocol == "TCP" for port in report.ports) or key in self._gate_reports():
                 report = replace(report, unsupported_check=unsupported_check(observed.service) or UNSET)
             if gate := self._gate_reports().get(key):
@@ -220,7 +228,9 @@ class ClusterReporter:
                 self._previous_gateways = report.gateways
                 self._routes_by_host = {entry.name: entry.routes_by_host is True for entry in report.gateways}
             if isinstance(report, ServiceReport):
-                served[ServiceKey.parse(etcd_key.removeprefix(prefix))] = report.served
+                service = ServiceKey.parse(etcd_key.removeprefix(prefix))
+                served[service] = report.served
+                self._labels.restore(service, report, self._publisher.listed_revision)
         self._served = {
             key: each for key, each in served.items() if each.ingress_failed_at_s or each.public_failed_at_s
         }

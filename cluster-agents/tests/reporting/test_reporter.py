@@ -25,6 +25,7 @@ class Wanted:
 
     values: dict[str, bytes] = field(default_factory=dict)
     is_urgent: dict[str, bool] = field(default_factory=dict)
+    listed_revision: int = 1
 
     def want(self, key: str, value: bytes, *, is_urgent: bool = True) -> None:
         self.values[key], self.is_urgent[key] = value, is_urgent

@@ -16,6 +16,7 @@ from gtm.policy.analysis import rules
 from gtm.policy.costs.callers import clusters_without_callers, is_client_only
 from gtm.policy.finding import Finding
 from gtm.policy.translate.document_set import GatewayUse
+from gtm.store import keys
 from gtm.xds.findings import gateway_findings
 
 
@@ -36,8 +37,9 @@ def gateway_use_of(world: World) -> GatewayUse:
     return GatewayUse(
         has_gateways=may_have_gateways(world),
         bypassing_services=bypassing,
-        clusters_by_service=world.services,
         listeners_without_https=listeners_without_https(world.profiles),
+        reports=world.services,
+        written_at=lambda key: world.revisions.get(keys.document(key)),
     )
 
 

@@ -16,12 +16,12 @@ from gtm.model.workload_identity import CLUSTER_LOCAL, read_workload_trust, repl
 from gtm.model.world import World
 from gtm.policy.analysis.authorization_wildcards import check_wildcard_denies
 from gtm.policy.analysis.lockouts import (
-    ResourcesKey,
     admits_any,
     can_be_pod,
     lockout_warnings,
     served_lockouts,
 )
+from gtm.policy.analysis.resources_key import ResourcesKey, resources_key
 from gtm.policy.translate.authorization import by_target, security_of
 from gtm.policy.translate.authorization_tcp import connection_security
 
@@ -31,7 +31,7 @@ _Denial = tuple[GlobalService, Sentence]
 
 def denied_ports(world: World, services: Iterable[ServiceName], cluster: ClusterName) -> list[Sentence]:
     """Describe the ports that are closed in a cluster, except for those that a lockout already explains."""
-    find, found = _denial_finder(ResourcesKey(id(world.documents), world)), []
+    find, found = _denial_finder(resources_key(world)), []
     for name in dict.fromkeys(services):
         for service, description in find(name):
             is_lockout = any(
@@ -67,7 +67,7 @@ def _denial_finder(key: ResourcesKey) -> Callable[[ServiceName], list[_Denial]]:
     policies = by_target(
         [policy for name in sorted(documents) if isinstance(policy := documents[name], AuthorizationPolicy)]
     )
-    services = {str(name): service for name, service in world.global_services().items()}
+    services = key.services()
     callers = _Callers(world)
 
     @cache

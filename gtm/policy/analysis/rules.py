@@ -65,6 +65,7 @@ from gtm.policy.analysis.virtual_service import (
 from gtm.policy.analysis.wasm_plugins import wasm_plugin_targets
 from gtm.policy.analysis.wildcard_hosts import wildcard_destinations
 from gtm.policy.analysis.workload_identity import check_workload_identity
+from gtm.policy.closed_access.endpoint_policies import unevaluated_selectors
 from gtm.policy.closed_access.report import closed_access
 from gtm.policy.finding import Finding, Severity, finding_on, rule_id, sort_by_severity
 from gtm.policy.index.port_owners import conflicting_ports, listeners_with_shadowed_sni, port_owners
@@ -72,6 +73,7 @@ from gtm.policy.loader.locality_rules import find_unused_rules
 from gtm.policy.translate.authorization import check_security_policies
 from gtm.policy.translate.authorization_tcp import check_connection_policies
 from gtm.policy.translate.document_set import DocumentSet, GatewayUse, build_document_set
+from gtm.policy.translate.endpoint_groups import with_gateway_use
 from gtm.policy.translate.peer_authentication import check_peer_authentications, check_strict_mtls_conflicts
 from gtm.policy.translate.service_entry import check_service_entries, translate_service_entries
 from gtm.policy.translate.sidecar_ingress import check_sidecar_ingress
@@ -94,7 +96,7 @@ def analyze(
     """
     revisions = create_revisions or {}
     ordered = sorted(documents, key=lambda document: (revisions.get(document.key, 1 << 62), document.key))
-    resources = replace(build_document_set(ordered), gateway_use=gateway_use or GatewayUse())
+    resources = with_gateway_use(build_document_set(ordered), gateway_use or GatewayUse())
     return sort_by_severity(
         replace(finding, rule=rule_id(rule)) for rule in RULES for finding in rule(resources)
     )
@@ -484,6 +486,7 @@ RULES: tuple[Callable[[DocumentSet], Iterator[Finding]], ...] = (
     security_unfit,
     open_access,
     closed_access,
+    unevaluated_selectors,
     quotas_retired,
     telemetry_unfit,
     wasm_plugin_targets,

@@ -109,7 +109,7 @@ def _severity(service: GlobalService) -> Severity:
 
 def _unknown_sites(resources: DocumentSet, service: GlobalService, clusters: list[str]) -> Iterator[Finding]:
     with_targets = sorted({target.cluster for target in service.spec.targets or ()})
-    exporters = resources.gateway_use.clusters_by_service.get(service.service)
+    exporters = resources.gateway_use.reports.get(service.service)
     for locality, sites in service.spec.routing.site_orders.items():
         for index, site in enumerate(sites):
             path = f"{_PATH}.{locality}[{index}]"

@@ -23,7 +23,7 @@ def is_in_effect(closed: ClosedAccess, use: GatewayUse) -> bool:
     """Return False if gtm's gateways get none of the calls, so that they deny nobody."""
     is_bypassed = bool(closed.services) and use.bypassing_services.issuperset(closed.services)
     return closed.cause in _CAUSES_WITHOUT_GATEWAYS or (
-        use.has_gateways and not is_bypassed and has_local_callers(closed, use.clusters_by_service)
+        use.has_gateways and not is_bypassed and has_local_callers(closed, use.reports)
     )
 
 

@@ -5,6 +5,11 @@ from collections.abc import Callable, Iterator
 
 from gtm.policy.closed_access.any_identity import find_any_identity_denials
 from gtm.policy.closed_access.caller_rules import find_caller_rules
+from gtm.policy.closed_access.endpoint_policies import (
+    find_guarded_canaries,
+    find_mixed_endpoints,
+    find_newly_guarded_endpoints,
+)
 from gtm.policy.closed_access.gateway_attachment import find_routes_without_gateway, find_unknown_selectors
 from gtm.policy.closed_access.gateway_policies import find_restricted_connections
 from gtm.policy.closed_access.gateway_restrictions import find_https_only_hosts, find_restricted_hosts
@@ -40,6 +45,9 @@ FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = (
     find_caller_rules,
     find_any_identity_denials,
     find_restricted_connections,
+    find_newly_guarded_endpoints,
+    find_guarded_canaries,
+    find_mixed_endpoints,
 )
 
 

@@ -86,9 +86,8 @@ class Memo:
         """
         flat_arguments = tuple(flatten_memo_arguments(arguments))
         table = cast("TrackedLookupTable", items)
-        previous_arguments, previous_state = self._previous_calls.get(
-            (function, cache_name), (flat_arguments, _MapItemsCache({}, {}, {}))
-        )
+        cached = self._calls.get((function, cache_name)) or self._previous_calls.get((function, cache_name))
+        previous_arguments, previous_state = cached or (flat_arguments, _MapItemsCache({}, {}, {}))
         before = cast("_MapItemsCache", previous_state)
         stale = self._changed_keys(before.input_items, table) | self._invalidated_items(
             before, previous_arguments, flat_arguments

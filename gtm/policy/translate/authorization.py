@@ -30,6 +30,9 @@ from gtm.model.document.istio.security import (
     TokenRulePart,
     WhenPart,
 )
+from gtm.model.document.reported_service import endpoint_groups_of
+from gtm.model.endpoint_labels import UNKNOWN_GROUP, EndpointGroup, Label
+from gtm.model.joint_security import joint_security
 from gtm.model.security import (
     ALWAYS,
     NEVER,
@@ -60,9 +63,13 @@ from gtm.settings.validation_errors import suggest_name
 
 _SPACE_DELIMITED_CLAIMS = frozenset({"permission", "scope"})
 """Claims with space-delimited values (RFC 8693, section 4.2, and an Istio convention)."""
+SecurityPolicy = AuthorizationPolicy | RequestAuthentication
+"""The kinds that also select endpoints by their own labels."""
 IstioSecurityPolicy = AuthorizationPolicy | RequestAuthentication | PeerAuthentication
 SecurityFinding = tuple[IstioSecurityPolicy, str, str, str]
 """Resource, path, message, hint."""
+PortNumbers = frozenset[str]
+"""The numbers by which a rule can name one port: the service's, and that of its endpoints."""
 
 
 def security_of(
@@ -70,13 +77,24 @@ def security_of(
     policies: Iterable[AuthorizationPolicy],
     request_authentications: Iterable[RequestAuthentication],
 ) -> ServiceSecurity:
-    """Return the authorization rules and JWT issuers of a service, in the order of the resources."""
-    selected = (document for document in request_authentications if selects_service(service, document))
-    return _build_security(
-        service,
-        [policy for policy in policies if selects_service(service, policy)],
-        [issuer for document in selected for issuer in jwt_issuers_of(document)],
-    )
+    """Return the authorization rules and JWT issuers of a service's first port, in the resources' order.
+
+    A request must pass the policies of each group of endpoints, because it may reach any of them.
+    """
+    policies, request_authentications = tuple(policies), tuple(request_authentications)
+    port = service.spec.ports[0].port
+    securities = []
+    for group in endpoint_groups_of(service) or (UNKNOWN_GROUP,):
+        selects = partial(selects_group, service, group)
+        issuers = [
+            issuer for each in filter(selects, request_authentications) for issuer in jwt_issuers_of(each)
+        ]
+        securities.append(_build_security(port_numbers(port, group), filter(selects, policies), issuers))
+    return joint_security(securities)
+
+
+def port_numbers(service_port: int, group: EndpointGroup = UNKNOWN_GROUP) -> PortNumbers:
+    return frozenset({str(service_port), str(dict(group.target_ports).get(service_port, service_port))})
 
 
 def ingress_gateway_security(
@@ -91,18 +109,18 @@ def ingress_gateway_security(
         for issuer in jwt_issuers_of(document)
     ]
     return _build_security(
-        service,
+        port_numbers(service.spec.ports[0].port),
         [policy for policy in policies if selects_ingress_gateway(policy)],
         [replace(source, public_listener_only=True) for source in issuers],
     )
 
 
 def _build_security(
-    service: GlobalService, policies: Iterable[AuthorizationPolicy], issuers: Iterable[JwtIssuer]
+    port: PortNumbers, policies: Iterable[AuthorizationPolicy], issuers: Iterable[JwtIssuer]
 ) -> ServiceSecurity:
     by_action: dict[str, list[AccessPolicy]] = {}
     for policy in policies:
-        by_action.setdefault(policy.action, []).append(_access_policy(policy, service))
+        by_action.setdefault(policy.action, []).append(_access_policy(policy, port))
     allow = by_action.get("ALLOW")
     return ServiceSecurity(
         deny=tuple(by_action.get("DENY", ())),
@@ -122,6 +140,14 @@ def selects_ingress_gateway(document: SelectingDocument) -> bool:
 
 
 def selects_service(service: GlobalService, document: SelectingDocument) -> bool:
+    """Return whether a resource selects the service, or some of its endpoints."""
+    return any(
+        selects_group(service, group, document) for group in endpoint_groups_of(service) or (UNKNOWN_GROUP,)
+    )
+
+
+def selects_group(service: GlobalService, group: EndpointGroup, document: SelectingDocument) -> bool:
+    """Return whether a resource selects these endpoints, by their own labels or through their service."""
     namespace = document.metadata.namespace
     if namespace not in {service.metadata.namespace, ROOT_NAMESPACE}:
         return False
@@ -131,7 +157,17 @@ def selects_service(service: GlobalService, document: SelectingDocument) -> bool
         return any(ref.name == service.metadata.name and ref.kind not in GATEWAY_KINDS for ref in refs)
     labels = service.labels
     selector = spec.selector or SelectorPart()
-    return all(labels.get(key) == value for key, value in selector.match_labels.items())
+    if all(labels.get(key) == value for key, value in selector.match_labels.items()):
+        return True
+    return bool(group.labels and (wanted := endpoint_selector(document)) and wanted <= group.labels)
+
+
+def endpoint_selector(document: SelectingDocument) -> frozenset[Label]:
+    """Return the labels by which a resource selects endpoints, if it does."""
+    if not isinstance(document, SecurityPolicy):
+        return frozenset()
+    spec = document.spec
+    return frozenset(spec.selector.match_labels.items() if spec.selector and not _target_refs(spec) else ())
 
 
 def by_target[SelectingDocumentT: SelectingDocument](
@@ -161,7 +197,8 @@ def selector_index_keys(document: SelectingDocument) -> list[IndexKeys]:
 
 
 def _service_index_keys(service: GlobalService) -> IndexKeys:
-    selector_terms = (None, service.metadata.name, *service.labels.items())
+    endpoint_labels = (label for group in endpoint_groups_of(service) for label in group.labels)
+    selector_terms = (None, service.metadata.name, *service.labels.items(), *endpoint_labels)
     return [
         (namespace, mark)
         for namespace in (service.metadata.namespace, ROOT_NAMESPACE)
@@ -198,14 +235,15 @@ def _jwt_issuer(provider_name: str, rule: TokenRulePart) -> JwtIssuer:
     )
 
 
-def _access_policy(policy: AuthorizationPolicy, service: GlobalService) -> AccessPolicy:
+def _access_policy(policy: AuthorizationPolicy, port: PortNumbers) -> AccessPolicy:
     namespace = policy.metadata.namespace or ""
-    port = service.spec.ports[0].port
     when = any_of_conditions(_rule_condition(policy, rule, port) for rule in policy.spec.rules)
     return AccessPolicy(f"{namespace}/{policy.metadata.name}", when)
 
 
-def _rule_condition(policy: AuthorizationPolicy, rule: AccessRulePart, service_port: int) -> AccessCondition:
+def _rule_condition(
+    policy: AuthorizationPolicy, rule: AccessRulePart, service_port: PortNumbers
+) -> AccessCondition:
     policy_namespace, admits = policy.metadata.namespace or "", policy.action == "ALLOW"
     sources = [_source_condition(entry.source, policy_namespace) for entry in rule.source]
     operations = [_operation_condition(entry.operation, service_port, admits=admits) for entry in rule.to]
@@ -253,14 +291,16 @@ def _source_condition(source: SourcePart, policy_namespace: str) -> AccessCondit
     )
 
 
-def _operation_condition(operation: OperationPart, service_port: int, *, admits: bool) -> AccessCondition:
+def _operation_condition(
+    operation: OperationPart, service_port: PortNumbers, *, admits: bool
+) -> AccessCondition:
     return all_of_conditions(
         [
             *_include_exclude(operation.hosts, operation.not_hosts, match_host),
             *_include_exclude(
                 operation.ports,
                 operation.not_ports,
-                lambda text: ALWAYS if text == str(service_port) else NEVER,
+                lambda text: ALWAYS if text in service_port else NEVER,
             ),
             *_include_exclude(operation.methods, operation.not_methods, match_method),
             *_path_conditions(operation.paths, operation.not_paths, match_paths, admits=admits),
@@ -279,7 +319,7 @@ def _path_conditions(
 
 
 def _when_condition(
-    when: WhenPart, policy_namespace: str, service_port: int, *, admits: bool
+    when: WhenPart, policy_namespace: str, service_port: PortNumbers, *, admits: bool
 ) -> AccessCondition:
     if when.key.lower() == f"request.headers[{PATH_HEADER}]":
         return all_of_conditions(
@@ -292,7 +332,9 @@ def _when_condition(
     )
 
 
-def _condition_builder(condition_key: str, policy_namespace: str, service_port: int) -> RbacConditionBuilder:
+def _condition_builder(
+    condition_key: str, policy_namespace: str, service_port: PortNumbers
+) -> RbacConditionBuilder:
     subscripts = tuple(re.findall(r"\[([^][]+)\]", condition_key))
     builder_by_key: dict[str, RbacConditionBuilder] = {
         "source.ip": _peer_address,
@@ -304,7 +346,7 @@ def _condition_builder(condition_key: str, policy_namespace: str, service_port: 
         "request.auth.principal": match_request_principal,
         "request.auth.audiences": lambda text: match_string(RequestAttribute.CLAIM, text, ("aud",)),
         "request.auth.presenter": lambda text: match_string(RequestAttribute.CLAIM, text, ("azp",)),
-        "destination.port": lambda text: ALWAYS if text == str(service_port) else NEVER,
+        "destination.port": lambda text: ALWAYS if text in service_port else NEVER,
         "request.headers": lambda text: match_header(subscripts[0].lower(), text),
         "request.auth.claims": lambda text: match_string(RequestAttribute.CLAIM, text, subscripts),
     }
@@ -333,7 +375,8 @@ def check_security_policies(
     service_namespaces = {service.service.namespace for service in services}
     for document, matched in by_target(documents).subjects_by_item(services):
         if not selects_ingress_gateway(document) and not matched:
-            yield document, "spec", "matches no GlobalService", "select one by its labels or name"
+            message = "matches no GlobalService, and no endpoint that gtm knows of"
+            yield document, "spec", message, "it applies as soon as a service or endpoint has these labels"
         elif selects_ingress_gateway(document):
             yield from _check_gateway_policy_reach(document, service_namespaces)
     for policy, matched in policy_index.subjects_by_item(services):
@@ -448,7 +491,7 @@ def _check_unmatchable_rules(
     verifies_jwt = any(document.spec.jwt_rules for document in request_authentications)
     for index, rule in enumerate(policy.spec.rules):
         ports = [port.port for port in service.spec.ports]
-        if all(_rule_condition(policy, rule, port) == NEVER for port in ports):
+        if all(_rule_condition(policy, rule, port) == NEVER for port in _all_port_numbers(service)):
             message = f"never matches for {service.service}, which has port {', '.join(map(str, ports))}"
             yield policy, f"spec.rules[{index}]", message, ""
         needs_jwt = any(entry.source.request_principals for entry in rule.source) or any(
@@ -459,6 +502,11 @@ def _check_unmatchable_rules(
             yield policy, f"spec.rules[{index}]", message, "add a RequestAuthentication"
 
 
+def _all_port_numbers(service: GlobalService) -> set[PortNumbers]:
+    groups = endpoint_groups_of(service) or (UNKNOWN_GROUP,)
+    return {port_numbers(port.port, group) for port in service.spec.ports for group in groups}
+
+
 def _check_deny_all(
     service: GlobalService, policies: Sequence[AuthorizationPolicy]
 ) -> Iterator[SecurityFinding]:
@@ -466,13 +514,13 @@ def _check_deny_all(
     deny = [policy for policy in policies if policy.action == "DENY"]
     allow = [policy for policy in policies if policy.action == "ALLOW"]
     for policy in deny:
-        if all(_access_policy(policy, single_port).condition == ALWAYS for single_port in service.by_port()):
+        if all(_access_policy(policy, port).condition == ALWAYS for port in _all_port_numbers(service)):
             message = f"denies every request to {service.service}{_deny_all_tcp_caveat([service])}"
             yield policy, "spec.rules", message, "limit the rules to the requests to deny"
     if allow and all(
-        _access_policy(policy, single_port).condition == NEVER
+        _access_policy(policy, port).condition == NEVER
         for policy in allow
-        for single_port in service.by_port()
+        for port in _all_port_numbers(service)
     ):
         for policy in allow:
             if policy.spec.rules:

@@ -1,10 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """Recognises the routes of a canary release: a split by weight within one namespace. Pure."""
 
-from collections.abc import Sequence
+from collections.abc import Collection, Iterable, Sequence
 
 from gtm.model.document.istio.http_route import HttpMatchPart, HttpRoutePart
 from gtm.model.ids import ServiceKey
+from gtm.model.traffic import HostRules
 from gtm.policy.index.hosts import HostIndex
 
 
@@ -15,6 +16,32 @@ def split_services(destinations: Sequence[ServiceKey | None]) -> frozenset[Servi
     """
     keys = frozenset(key for key in destinations if key is not None)
     return keys if len(destinations) > 1 and len({key.namespace for key in keys}) == 1 else frozenset()
+
+
+def canary_origins(
+    groups: Iterable[HostRules], called: ServiceKey, own_hosts: Collection[str], called_port_id: int
+) -> dict[ServiceKey, list[tuple[ServiceKey, int]]]:
+    """Return the canaries in a service's rules, each with the services and port IDs that it is split from.
+
+    A split on one of the service's own hosts is from that service. A split that omits the called service, or
+    that is on another host, is from its first destination.
+    """
+    origins: dict[ServiceKey, dict[tuple[ServiceKey, int], None]] = {}
+    for group in groups:
+        is_own_host = not group.hosts.isdisjoint(own_hosts)
+        for rule in group.rules:
+            split = split_services([destination.service for destination in rule.destinations])
+            if not split:
+                continue
+            sources = (
+                [(called, called_port_id)] if is_own_host and min(split).namespace == called.namespace else []
+            )
+            first = rule.destinations[0]
+            if first.service is not None and not (is_own_host and called in split):
+                sources.append((first.service, first.port.for_caller_port(called_port_id).number))
+            for key in sorted(split):
+                origins.setdefault(key, {}).update((source, None) for source in sources if source[0] != key)
+    return {key: list(sources) for key, sources in origins.items() if sources}
 
 
 def http_canaries(

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Groups all resources by kind, as the input of the analysis rules."""
 
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -38,8 +38,9 @@ from gtm.model.document import (
 )
 from gtm.model.document.cluster import ClusterSpec
 from gtm.model.document_base import LocalityPart, Metadata
-from gtm.model.ids import ClusterName, ServiceKey, WitnessName
+from gtm.model.ids import ClusterName, DocumentKey, ServiceKey, WitnessName
 from gtm.model.public_https import ListenersWithoutHttps
+from gtm.model.report import ServiceReport
 from gtm.model.workload_identity import WorkloadTrust, read_workload_trust
 from gtm.policy.translate.egress_gateway import inline_egress_gateway_routes
 from gtm.policy.translate.mixer_quota import MixerResources, read_mixer
@@ -52,9 +53,11 @@ class GatewayUse:
     has_gateways: bool = True
     bypassing_services: frozenset[ServiceKey] = frozenset()
     """The services that only targets or another controller's ingress serve."""
-    clusters_by_service: Mapping[ServiceKey, Collection[ClusterName]] = field(default_factory=dict)
-    """The clusters that run each service. A service without an entry may run anywhere."""
     listeners_without_https: ListenersWithoutHttps = frozenset()
+    reports: Mapping[ServiceKey, Mapping[ClusterName, ServiceReport]] = field(default_factory=dict)
+    """The reports by service and cluster. A service without an entry may run anywhere."""
+    written_at: Callable[[DocumentKey], int | None] = lambda _: None
+    """Returns the revision at which a resource was last written, or None if it is not stored."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -16,8 +16,11 @@ from gtm.model.document import (
 )
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
 from gtm.model.document.istio.sidecar import SidecarIngressPart
+from gtm.model.document.reported_service import endpoint_groups_of
+from gtm.model.endpoint_labels import EndpointGroup, Label
 from gtm.model.ids import ServiceKey
-from gtm.model.sidecar import OTHER_PORTS, InboundPort, InboundProtocol, InjectedPort
+from gtm.model.locality import TOPOLOGY_KEYS
+from gtm.model.sidecar import OTHER_PORTS, InboundPort, InboundProtocol, InjectedPort, PortsByLabels
 from gtm.policy.translate.authorization import by_target, security_of
 from gtm.policy.translate.authorization_tcp import connection_security
 from gtm.policy.translate.peer_authentication import effective_mtls, is_strict
@@ -85,7 +88,9 @@ def injected_ports(
         return ()
     numbers = {port.port for port in service.spec.ports}
     if policies or request_authentications or peer_authentications:
-        numbers |= {OTHER_PORTS, *ports_in_rules(policies)}
+        named = ports_in_rules(policies)
+        targets = (port for group in endpoint_groups_of(service) for port in group.target_ports)
+        numbers |= {OTHER_PORTS, *named, *(number for number, target in targets if target in named)}
         numbers.update(number for peer in peer_authentications for number in peer.spec.port_level_mtls)
     ports = []
     for number in sorted(numbers):
@@ -101,6 +106,31 @@ def injected_ports(
         as_tcp = replace(as_http, protocol="tls", security=connection_security(single_port, policies))
         ports.append(InjectedPort(as_http=as_http, as_tcp=as_tcp))
     return tuple(ports)
+
+
+def injected_ports_by_labels(
+    service: GlobalService,
+    policies: Sequence[AuthorizationPolicy],
+    request_authentications: Sequence[RequestAuthentication],
+    peer_authentications: Sequence[PeerAuthentication],
+) -> PortsByLabels:
+    """Return the ports of the pods with each set of labels, if a sidecar must tell its own pod from others.
+
+    A pod does not carry its topology labels, so its sidecar cannot tell such groups apart.
+    """
+    groups_by_labels: dict[frozenset[Label], list[EndpointGroup]] = {}
+    for group in endpoint_groups_of(service):
+        if group.is_known:
+            groups_by_labels.setdefault(group.labels, []).append(group)
+    keys = {key for labels in groups_by_labels for key, _ in labels}
+    if len(groups_by_labels) <= 1 or not keys.isdisjoint(TOPOLOGY_KEYS):
+        return ()
+    resources = policies, request_authentications, peer_authentications
+    variants = tuple(
+        (labels, injected_ports(service.model_copy(update={"endpoint_groups": tuple(groups)}), *resources))
+        for labels, groups in groups_by_labels.items()
+    )
+    return variants if len({ports for _, ports in variants}) > 1 else ()
 
 
 def ports_in_rules(policies: Iterable[AuthorizationPolicy]) -> set[int]:

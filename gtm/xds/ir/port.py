@@ -92,7 +92,9 @@ class Security:
     """The authentication and authorization policies of a port."""
 
     requests: ServiceSecurity = ServiceSecurity()
-    """The policies for HTTP requests."""
+    """The policies for HTTP requests that can reach any endpoint."""
+    requests_by_subset: tuple[tuple[str, ServiceSecurity], ...] = ()
+    """The policies of each subset whose endpoints have other ones."""
     connections: ServiceSecurity = ServiceSecurity()
     """The policies for TCP and TLS connections."""
     ingress_gateway: ServiceSecurity = ServiceSecurity()
@@ -101,6 +103,10 @@ class Security:
     """The same policies for TCP and TLS connections. Public clients must pass them and `connections`."""
     accepts_plaintext: bool = False
     """The ingress listener also accepts callers without a certificate."""
+
+    def requests_to(self, subset: str) -> ServiceSecurity:
+        """Return the policies for the requests to a subset, or to all endpoints for ''."""
+        return dict(self.requests_by_subset).get(subset, self.requests)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

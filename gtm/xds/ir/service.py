@@ -19,6 +19,9 @@ from gtm.xds.ir.port import ServicePortConfig, ServiceTimeouts
 ServiceKeyAndPortId = tuple[ServiceKey, int]
 """A service and the `ServicePortConfig.id` of one of its ports."""
 
+PortIdAndEnvoyCluster = tuple[int, EnvoyClusterName]
+"""The `ServicePortConfig.id` that a caller has requested, and where a rule sends the request."""
+
 PortIdAndTargetPort = tuple[int, int]
 """A `ServicePortConfig.id`, and the port that gateways connect to."""
 
@@ -62,7 +65,10 @@ class DestinationServiceSettings:
     security: tuple[tuple[ServiceKey, ServiceSecurity], ...] = ()
     """The request policies of each other service that has any."""
     security_by_cluster: tuple[tuple[EnvoyClusterName, ServiceSecurity], ...] = ()
-    """The request policies by Envoy cluster, for services whose ports differ. These override `security`."""
+    """The request policies by Envoy cluster, for services whose ports or subsets differ. These override
+    `security`."""
+    canary_security: tuple[tuple[PortIdAndEnvoyCluster, ServiceSecurity], ...] = ()
+    """The policies of each canary together with those that it inherits. These override both of the above."""
     mirror_security: tuple[tuple[ServiceKey, ServiceSecurity], ...] = ()
     """The request policies of the services that receive mirrored requests."""
     consistent_hashes: tuple[tuple[EnvoyClusterName, ConsistentHashPart], ...] = ()
@@ -75,6 +81,11 @@ class DestinationServiceSettings:
     """The TCP and TLS ports, including this service's own, that deny local callers without a certificate."""
     identity_ports: tuple[tuple[ServiceKeyAndPortId, ConnectionAccess], ...] = ()
     """The `closed_ports` that sidecars can reach, with their callers."""
+
+    @property
+    def request_policies(self) -> list[ServiceSecurity]:
+        """The policies of all destinations that have other ones than the called port may have."""
+        return [each for _, each in (*self.security, *self.security_by_cluster, *self.canary_security)]
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

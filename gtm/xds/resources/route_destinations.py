@@ -7,9 +7,11 @@ from dataclasses import replace
 from gtm.model.connection_access import ConnectionAccess
 from gtm.model.document.istio.traffic_policy import ConsistentHashPart
 from gtm.model.ids import ServiceKey
+from gtm.model.joint_security import joint_security
 from gtm.model.security import ServiceSecurity
+from gtm.policy.translate.canaries import canary_origins
 from gtm.xds.ir.port import ServiceTimeouts
-from gtm.xds.ir.service import DestinationServiceSettings, Service, ServiceKeyAndPortId
+from gtm.xds.ir.service import DestinationServiceSettings, PortIdAndEnvoyCluster, Service, ServiceKeyAndPortId
 from gtm.xds.resources import names
 
 _NO_SECURITY = ServiceSecurity()
@@ -27,14 +29,20 @@ def add_destination_settings(service: Service, all_services: Mapping[ServiceKey,
         and not mirrored_keys
         and len(service.ports) == 1
         and service.is_http_only
+        and not service.ports[0].security.requests_by_subset
     ):
         return service
     routed = [all_services[key] for key in sorted(routed_keys)]
     other_services = [destination for destination in routed if destination.key != service.key]
+    # A rollout sends the requests of the default route to subsets.
+    with_subsets = [service] if any(port.security.requests_by_subset for port in service.ports) else []
     closed_ports = dict(_closed_ports(service, all_services))
     destinations = DestinationServiceSettings(
         security=tuple(_request_security(other_services)),
-        security_by_cluster=tuple(_security_by_cluster(routed)),
+        security_by_cluster=tuple(
+            _security_by_cluster(routed if service.key in routed_keys else [*routed, *with_subsets])
+        ),
+        canary_security=tuple(_canary_security(service, all_services)),
         mirror_security=tuple(_request_security(all_services[key] for key in sorted(mirrored_keys))),
         consistent_hashes=tuple(_consistent_hashes(other_services)),
         timeouts=tuple(_differing_timeouts(service, other_services)),
@@ -56,14 +64,36 @@ def _request_security(
 
 
 def _security_by_cluster(destination_services: Iterable[Service]) -> Iterator[tuple[str, ServiceSecurity]]:
-    """Yield the request policies of each Envoy cluster, for the services whose ports differ in them."""
+    """Yield the request policies of each Envoy cluster, for the services whose ports or subsets differ."""
     for service in destination_services:
-        first_port, *additional_ports = service.ports
-        if all(port.security.requests == first_port.security.requests for port in additional_ports):
-            continue
-        for port in service.ports:
-            for subset in ("", *first_port.backend.subset_names):
-                yield names.egress_cluster(service.key, subset, port.id), port.security.requests
+        first_port = service.ports[0]
+        by_cluster = {
+            names.egress_cluster(service.key, subset, port.id): port.security.requests_to(subset)
+            for port in service.ports
+            for subset in ("", *first_port.backend.subset_names)
+        }
+        if any(security != first_port.security.requests for security in by_cluster.values()):
+            yield from by_cluster.items()
+
+
+def _canary_security(
+    service: Service, all_services: Mapping[ServiceKey, Service]
+) -> Iterator[tuple[PortIdAndEnvoyCluster, ServiceSecurity]]:
+    """Yield the policies of each canary that inherits some, for every port and subset that it has."""
+    for called_port in service.ports:
+        origins = canary_origins(called_port.http_routes, service.key, service.hosts.domains, called_port.id)
+        for key, originals in origins.items():
+            inherited = [
+                port.security.requests
+                for original, port_id in originals
+                for port in all_services[original].ports
+                if port.id == port_id
+            ]
+            for port in all_services[key].ports if any(each.has_any_policy for each in inherited) else ():
+                for subset in ("", *port.backend.subset_names):
+                    security = joint_security([port.security.requests_to(subset), *inherited])
+                    if security != port.security.requests_to(subset):
+                        yield (called_port.id, names.egress_cluster(key, subset, port.id)), security
 
 
 def _consistent_hashes(destination_services: Iterable[Service]) -> Iterator[tuple[str, ConsistentHashPart]]:

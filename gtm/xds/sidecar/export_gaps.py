@@ -15,6 +15,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.interception import ExportedKubernetesService
 from gtm.xds.resource import CLUSTER, SECRET, SIDECAR, Resource, XdsSnapshot
 from gtm.xds.resources import names
+from gtm.xds.sidecar.injected_service import resources_for_pod
 from gtm.xds.sidecar.node import SidecarNodeMetadata
 from gtm.xds.sidecar.service_ports import service_ports
 
@@ -26,7 +27,7 @@ def services_of_pod(
 ) -> ServicesWithResources:
     labels = options.pod_labels
     return tuple(
-        (service, packed)
+        (service, resources_for_pod(packed, labels))
         for service, packed in services
         if service.key.namespace == pod_namespace and service.selector and service.selector <= labels
     )

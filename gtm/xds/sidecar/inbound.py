@@ -8,6 +8,7 @@ agent sets the listeners' IP address.
 import re
 from collections.abc import Iterable, Iterator, Sequence
 
+import msgspec
 from envoy.config.cluster.v3 import cluster_pb2
 from envoy.config.core.v3 import base_pb2, protocol_pb2
 from envoy.config.listener.v3 import listener_components_pb2, listener_pb2
@@ -17,6 +18,7 @@ from envoy.extensions.filters.listener.tls_inspector.v3 import tls_inspector_pb2
 from envoy.extensions.filters.network.http_connection_manager.v3 import http_connection_manager_pb2 as hcm_pb2
 from envoy.extensions.filters.network.tcp_proxy.v3 import tcp_proxy_pb2
 from envoy.service.discovery.v3 import discovery_pb2
+from google.protobuf.wrappers_pb2 import BytesValue
 
 from gtm.model.connection_access import connection_access, denies_everyone
 from gtm.model.ids import ServiceKey
@@ -70,6 +72,16 @@ def pack_resources(resource_name: str, resources: Iterable[Resource]) -> Resourc
 def unpack_resources(packed_resources: Resource) -> list[Resource]:
     items = discovery_pb2.DeltaDiscoveryResponse.FromString(packed_resources.body).resources
     return [Resource(item.resource.type_url, item.name, item.version, item.resource.value) for item in items]
+
+
+def pack_json(resource_name: str, value: object) -> Resource:
+    """Pack a value that only the agent reads."""
+    body = BytesValue(value=msgspec.json.encode(value))
+    return pack_resources(resource_name, [make_resource(SIDECAR, resource_name, body)])
+
+
+def unpack_json[Value](packed: Resource, value_type: type[Value]) -> Value:
+    return msgspec.json.decode(BytesValue.FromString(unpack_resources(packed)[0].body).value, type=value_type)
 
 
 def _port_resources(port: InboundPort, trust: SidecarTrustedIdentities) -> Iterator[Resource]:

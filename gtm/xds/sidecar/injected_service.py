@@ -4,17 +4,19 @@
 They hold only service port numbers. The agent adds the cluster IPs and the container ports.
 """
 
+import json
 from collections.abc import Iterator, Sequence
 from enum import Enum, auto
+from functools import lru_cache
 
 from envoy.config.core.v3 import base_pb2
 from envoy.config.listener.v3 import listener_pb2
 
 from gtm.model.ids import ServiceKey
-from gtm.model.sidecar import InboundPort, InjectedPort
+from gtm.model.sidecar import InboundPort, InjectedPort, PortsByLabels
 from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
-from gtm.xds.resource import LISTENER, Resource, make_resource
+from gtm.xds.resource import LISTENER, SIDECAR, Resource, make_resource
 from gtm.xds.resources.http_filters import jwt_authn_rbac
 from gtm.xds.resources.names import INJECTED_PREFIX, UNEXPORTED_PREFIX
 from gtm.xds.resources.proto import proto_duration
@@ -64,20 +66,50 @@ def build_injected_service(
     injected_ports: Sequence[InjectedPort],
     trust: SidecarTrustedIdentities,
     gateway_use: SidecarGatewayRequirement,
+    ports_by_labels: PortsByLabels,
 ) -> Resource:
     """Pack the resources of all ports, in the ports' order."""
     resources = _service_resources(service, injected_ports, trust, gateway_use)
+    resources += _pod_variants(service, ports_by_labels, trust, gateway_use)
     return inbound.pack_resources(injected_resource_name(service.key), resources)
 
 
 def build_unexported_service(
-    service: Service, injected_ports: Sequence[InjectedPort], trust: SidecarTrustedIdentities
+    service: Service,
+    injected_ports: Sequence[InjectedPort],
+    trust: SidecarTrustedIdentities,
+    ports_by_labels: PortsByLabels,
 ) -> Resource:
     """Pack only the inbound resources. An empty result tells the agent that the service has no policies."""
     resources = []
     if any(port.as_http.has_policies or port.as_tcp.has_policies for port in injected_ports):
         resources = _service_resources(service, injected_ports, trust, SidecarGatewayRequirement.NEVER)
+        resources += _pod_variants(service, ports_by_labels, trust, SidecarGatewayRequirement.NEVER)
     return inbound.pack_resources(f"{UNEXPORTED_PREFIX}{service.key}", resources)
+
+
+def _pod_variants(
+    service: Service,
+    ports_by_labels: PortsByLabels,
+    trust: SidecarTrustedIdentities,
+    gateway_use: SidecarGatewayRequirement,
+) -> Iterator[Resource]:
+    """Yield the packed resources of each group of pods, named by its labels."""
+    for labels, ports in ports_by_labels:
+        name = json.dumps(dict(sorted(labels)))
+        yield inbound.pack_resources(name, _service_resources(service, ports, trust, gateway_use))
+
+
+@lru_cache(maxsize=1 << 10)
+def resources_for_pod(packed: Resource, pod_labels: frozenset[tuple[str, str]]) -> Resource:
+    """Return the resources of the pod's own group. Any other pod gets the policies of all groups."""
+    variants = {
+        frozenset(json.loads(resource.name).items()): resource
+        for resource in inbound.unpack_resources(packed)
+        if resource.type_url == SIDECAR
+    }
+    keys = {key for labels in variants for key, _ in labels}
+    return variants.get(frozenset(label for label in pod_labels if label[0] in keys), packed)
 
 
 def _service_resources(

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 import msgspec
-from google.protobuf.wrappers_pb2 import BytesValue
 from xds.type.matcher.v3.matcher_pb2 import Matcher
 
 from gtm.model.ids import ServiceKey
@@ -24,10 +23,10 @@ from gtm.model.security import (
     negate_condition,
 )
 from gtm.model.sidecar import OTHER_PORTS, PodPolicy
-from gtm.xds.resource import SIDECAR, Resource, XdsSnapshot, make_resource
+from gtm.xds.resource import SIDECAR, Resource, XdsSnapshot
 from gtm.xds.resources.http_filters.jwt_authn_rbac import build_network_rbac
 from gtm.xds.resources.listener._source_blocks import read_admission
-from gtm.xds.sidecar.inbound import pack_resources, unpack_resources
+from gtm.xds.sidecar.inbound import pack_json, unpack_json
 
 _NAME = "pod-policies"
 _MAX_PORT = 65535
@@ -56,8 +55,7 @@ def build_pod_policies(
         return PodPolicy(**fields)
 
     serialised = tuple(map(serialise_policy, policies))
-    body = msgspec.json.encode(PodPolicies(serialised, tuple(sorted(observed_services))))
-    return pack_resources(_NAME, [make_resource(SIDECAR, _NAME, BytesValue(value=body))])
+    return pack_json(_NAME, PodPolicies(serialised, tuple(sorted(observed_services))))
 
 
 def admitting(callers: AccessCondition) -> ServiceSecurity:
@@ -70,11 +68,7 @@ def read_pod_policies(assignment: XdsSnapshot) -> PodPolicies:
 
 @lru_cache(maxsize=1)
 def _decode(packed: Resource | None) -> PodPolicies:
-    if packed is None:
-        return PodPolicies()
-    return msgspec.json.decode(
-        BytesValue.FromString(unpack_resources(packed)[0].body).value, type=PodPolicies
-    )
+    return PodPolicies() if packed is None else unpack_json(packed, PodPolicies)
 
 
 def unlisted_port_callers(

@@ -4,7 +4,6 @@
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field, replace
 
-from gtm.model.gateway_tokens import with_gateway_tokens
 from gtm.model.ids import ClusterName
 from gtm.model.persistent_map import Map
 from gtm.model.report import ServiceReport
@@ -19,7 +18,7 @@ from gtm.xds.patches.virtual_hosts import patch_virtual_hosts
 from gtm.xds.resource import Resource
 from gtm.xds.resources import session_persistence
 from gtm.xds.resources.cluster import clusters
-from gtm.xds.resources.http_filters.security import public_jwt_policies
+from gtm.xds.resources.http_filters.security import jwt_policies, public_jwt_policies
 from gtm.xds.resources.listener.tcp_proxy import TcpListenerParts, build_tcp_listeners
 from gtm.xds.resources.route import virtual_hosts
 from gtm.xds.resources.route.virtual_hosts import VirtualHosts
@@ -130,12 +129,7 @@ def build_service_parts(
         egress_cluster=egress,
         local_cluster=local,
         hosts=hosts,
-        jwt_policies=tuple(
-            security
-            for port in service.ports
-            if (own := port.security.requests).jwt_issuers
-            for security in dict.fromkeys((own, with_gateway_tokens(own, port.security.ingress_gateway)))
-        ),
+        jwt_policies=jwt_policies(service),
         public_jwt_policies=public_jwt_policies(service),
         tcp_listeners=tuple(
             build_tcp_listeners(service, port, trust_bundles.gateway_spiffe_ids)

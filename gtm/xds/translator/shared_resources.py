@@ -10,7 +10,14 @@ from dataclasses import dataclass, field, replace
 
 from gtm.federation.record import strip_fetch_metadata
 from gtm.model.changes import changed_keys
-from gtm.model.document import Cluster, Document, Routing, WorkloadIdentity
+from gtm.model.document import (
+    AuthorizationPolicy,
+    Cluster,
+    Document,
+    RequestAuthentication,
+    Routing,
+    WorkloadIdentity,
+)
 from gtm.model.errors import ErrorTrap, GtmError
 from gtm.model.ids import ClusterName, DocumentKey, ServiceKey
 from gtm.model.locality import Locality
@@ -20,7 +27,11 @@ from gtm.model.revocations import revocation_counts
 from gtm.model.telemetry import FleetTelemetry
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
+from gtm.policy.index.by_kind import DocumentsByKind
+from gtm.policy.translate.endpoint_groups import FleetEndpoints, read_endpoints, with_endpoints
+from gtm.policy.translate.enforced_selectors import enforced_selectors
 from gtm.policy.translate.telemetry import fleet_telemetry, read_providers
+from gtm.xds.endpoint_guard import build_selectors_resource
 from gtm.xds.ir.service import Service
 from gtm.xds.patches.parse import Patches, PatchProblem, patch_problems, read_patches
 from gtm.xds.patches.shared_resources import SharedPatches, patch_shared_resources
@@ -34,7 +45,7 @@ from gtm.xds.resources.route.client_locality import (
 )
 from gtm.xds.resources.tls import secrets
 from gtm.xds.resources.tls.trust_bundles import GatewayTrustBundles, read_gateway_trust_bundles
-from gtm.xds.service_policies import translate_services
+from gtm.xds.service_policies import services_of, translate_services
 from gtm.xds.translator.availability import clusters_without, unserved_message
 from gtm.xds.translator.gateway_summary import FleetGatewayInventory, summarize_gateways
 from gtm.xds.translator.service_parts import (
@@ -63,6 +74,8 @@ class Catalog:
     - `patch_problems`: the skipped patches. `failure_messages`: the services that an exception has closed.
     - `telemetry`: the listeners' telemetry settings.
     - `routing_settings`: each GlobalService's routing settings.
+    - `endpoints`: the groups of endpoints that policies tell apart. `enforced_selectors`: what agents need
+      to know about them.
     - `inputs`, `memo`: the inputs, and the cached results for the next build.
     """
 
@@ -85,6 +98,8 @@ class Catalog:
     sidecars: FleetSidecarPolicies | None = None
     plugins: WasmPluginPlacement = WasmPluginPlacement()
     routing_settings: Mapping[ServiceKey, Routing] = field(default_factory=dict)
+    endpoints: FleetEndpoints = FleetEndpoints()
+    enforced_selectors: Resource | None = None
 
     def forbids(self, service: ServiceKey, cluster: ClusterName) -> bool:
         """Return whether a service's policy forbids a cluster for all callers."""
@@ -141,7 +156,8 @@ def read_catalog(
     if previous_catalog is None:
         return _rebuild_catalog(world, inputs, client_ranges, None, set())
     changed = set(_services_with_changed_exports(previous_catalog, previous_reports or {}, world.services))
-    if not _same_inputs(previous_catalog, inputs, client_ranges):
+    has_other_groups = previous_catalog.endpoints.differ_from(previous_reports or {}, world.services)
+    if has_other_groups or not _same_inputs(previous_catalog, inputs, client_ranges):
         return _rebuild_catalog(world, inputs, client_ranges, previous_catalog, changed)
     if not changed:
         return previous_catalog
@@ -199,7 +215,10 @@ def _rebuild_catalog(
     jwt_policies = [security for parts in services.values() for security in parts.jwt_policies]
     public_jwt = [security for parts in services.values() for security in parts.public_jwt_policies]
     shared_patches = patch_shared_resources(patches, ir_services, jwt_policies, public_jwt, memo)
+    endpoints = read_endpoints(world, memo)
     return Catalog(
+        endpoints=endpoints,
+        enforced_selectors=_enforced_selectors(world, endpoints, memo),
         services=services,
         locality_by_cluster={name: _locality_of(document) for name, document in world.clusters().items()},
         trust_bundles=bundles,
@@ -229,6 +248,14 @@ def _rebuild_catalog(
         plugins=plugins,
         routing_settings={key: service.spec.routing for key, service in world.global_services().items()},
     )
+
+
+def _enforced_selectors(world: World, endpoints: FleetEndpoints, memo: Memo) -> Resource | None:
+    by_kind = DocumentsByKind(world, memo)
+    policies = [*by_kind.of(AuthorizationPolicy), *by_kind.of(RequestAuthentication)]
+    services = with_endpoints(services_of(by_kind, memo), endpoints, memo, "declared") if policies else {}
+    enforced = memo.call("", enforced_selectors, list(services.values()), policies)
+    return memo.call("", build_selectors_resource, enforced) if enforced else None
 
 
 def _trust_findings(world: World, bundles: GatewayTrustBundles, inputs: CatalogConfigInputs) -> list[str]:

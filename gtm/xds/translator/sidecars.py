@@ -13,14 +13,15 @@ from gtm.model.document import (
     WorkloadIdentity,
 )
 from gtm.model.ids import ClusterName, ServiceKey
-from gtm.model.sidecar import InboundPort, InjectedPort
+from gtm.model.sidecar import InboundPort, InjectedPort, PortsByLabels
 from gtm.model.workload_identity import WorkloadTrust, read_workload_trust
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.by_kind import DocumentsByKind
 from gtm.policy.translate.authorization import by_target
+from gtm.policy.translate.endpoint_groups import read_endpoints, with_endpoints
 from gtm.policy.translate.pod_policies import pod_policies
-from gtm.policy.translate.sidecar_ingress import inbound_ports, injected_ports
+from gtm.policy.translate.sidecar_ingress import inbound_ports, injected_ports, injected_ports_by_labels
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import Resource
 from gtm.xds.resources.names import gateway_id
@@ -43,6 +44,7 @@ class FleetSidecarPolicies:
     trust_domain_settings: WorkloadTrust
     injected_ports: Mapping[ServiceKey, tuple[InjectedPort, ...]] = field(default_factory=dict)
     pod_policies: Resource | None = None
+    ports_by_labels: Mapping[ServiceKey, PortsByLabels] = field(default_factory=dict)
 
     def resources(
         self,
@@ -71,10 +73,11 @@ class FleetSidecarPolicies:
                 resources.append(memo.call(key, build_inbound, key, self.inbound_ports[key], trust))
             # Without a mesh, the gateways would reject the sidecars' certificates.
             if trust.local_mesh_trust_domains and (ports := self.injected_ports.get(key)):
+                by_labels = self.ports_by_labels.get(key, ())
                 resources.append(
-                    memo.call(key, build_unexported_service, service, ports, trust)
+                    memo.call(key, build_unexported_service, service, ports, trust, by_labels)
                     if gateway_use is None
-                    else memo.call(key, build_injected_service, service, ports, trust, gateway_use)
+                    else memo.call(key, build_injected_service, service, ports, trust, gateway_use, by_labels)
                 )
         return {resource.name: resource for resource in resources}
 
@@ -85,10 +88,12 @@ def read_sidecars(world: World, memo: Memo) -> FleetSidecarPolicies | None:
     trust = read_workload_trust(identity, world.clusters().values())
     if identity is None or trust is None:
         return None
+    declared = {service.service: service for service in documents.of(GlobalService)}
+    services = list(with_endpoints(declared, read_endpoints(world, memo), memo, "sidecars").values())
     ports = memo.call(
         "",
         inbound_ports,
-        documents.of(GlobalService),
+        services,
         documents.of(Sidecar),
         documents.of(AuthorizationPolicy),
         documents.of(RequestAuthentication),
@@ -101,7 +106,8 @@ def read_sidecars(world: World, memo: Memo) -> FleetSidecarPolicies | None:
         documents.of(AuthorizationPolicy),
         world.observed_services,
     )
-    return FleetSidecarPolicies(ports, identity, trust, _read_injected_ports(documents, memo), for_pods)
+    injected, by_labels = _read_injected_ports(services, documents, memo)
+    return FleetSidecarPolicies(ports, identity, trust, injected, for_pods, by_labels)
 
 
 def _pod_policies(
@@ -112,19 +118,15 @@ def _pod_policies(
 
 
 def _read_injected_ports(
-    documents: DocumentsByKind, memo: Memo
-) -> dict[ServiceKey, tuple[InjectedPort, ...]]:
+    services: Iterable[GlobalService], documents: DocumentsByKind, memo: Memo
+) -> tuple[dict[ServiceKey, tuple[InjectedPort, ...]], dict[ServiceKey, PortsByLabels]]:
     policies = by_target(documents.of(AuthorizationPolicy))
     jwt_rules = by_target(documents.of(RequestAuthentication))
     peer_rules = by_target(documents.of(PeerAuthentication))
-    return {
-        service.service: memo.call(
-            service.service,
-            injected_ports,
-            service,
-            policies.of(service),
-            jwt_rules.of(service),
-            peer_rules.of(service),
-        )
-        for service in documents.of(GlobalService)
-    }
+    ports, by_labels = {}, {}
+    for service in services:
+        key = service.service
+        inputs = service, policies.of(service), jwt_rules.of(service), peer_rules.of(service)
+        ports[key] = memo.call(key, injected_ports, *inputs)
+        by_labels[key] = memo.call(key, injected_ports_by_labels, *inputs)
+    return ports, by_labels

@@ -37,6 +37,7 @@ from tests.integration.gateways.injected_cluster import (
     injected_cluster,
 )
 from tests.integration.gateways.mesh import ask
+from tests.support.endpoint_labels import labelled_report, operation, selecting
 from tests.support.envoy import Backend, eventually
 from tests.support.gateway_world import Fleet, route, service_document
 from tests.support.network_policies import ONLY_FROM_ORDERS, ONLY_TO_WEB, network_with
@@ -570,3 +571,20 @@ async def test_a_connection_to_a_capture_port_is_rejected_and_does_not_loop(clus
     assert not await can_connect(server, "127.0.0.1", OUTBOUND_CAPTURE_PORT)
     assert not await can_connect(server, server.ipv4, INBOUND_CAPTURE_PORT)
     assert await cluster.call("orders", server.ipv4, INBOUND_CAPTURE_PORT) == (0, "")
+
+
+async def test_a_sidecar_enforces_the_policies_that_select_its_own_pod(cluster):
+    own, other = ({"app": "web", "tier": tier} for tier in ("any", "other"))
+    policies = [
+        selecting(name, labels, "DENY", operation(methods=[method]))
+        for name, labels, method in (("own", own, "PUT"), ("other", other, "POST"))
+    ]
+    fleet, pod = cluster.mesh.fleet, cluster.pods["web"].ipv4
+    report = labelled_report(own, other, ports=((80, WEB_PORT),))
+    cluster.mesh.fleet = replace(
+        fleet, reports=dict.fromkeys([("shop/web", "eu"), ("shop/web", "us")], report)
+    )
+    await cluster.configure("".join(f"---\n{policy}\n" for policy in policies))
+    await cluster.wait_for((403, ""), "orders", pod, WEB_PORT, "PUT")
+    assert await cluster.call("orders", pod, WEB_PORT, "POST") == (200, "")
+    assert await cluster.call("orders", method="POST") == (403, "")

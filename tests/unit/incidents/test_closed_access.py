@@ -250,6 +250,7 @@ def test_the_manual_lists_every_cause():
     documented = {line.split("`")[1] for line in section.splitlines() if line.startswith("| `")}
     # The tests in tests/unit/policy/closed_access have the resources for these causes.
     others = {"unlisted-ports", "any-identity", "service-claims", "gateway-connections"}
+    others |= {"endpoint-labels", "canary-policies", "mixed-endpoints"}
     assert documented == {*CASES, *REJECTED_WHEN_NEW, *others} >= DENIALS_BY_CAUSE.keys()
 
 

@@ -70,12 +70,14 @@ def read_endpoints(
             if port is None or not endpoint.addresses or (terminating and not serving):
                 continue
             socket = (endpoint.addresses[0], port)
+            pod = pod_key(namespace, endpoint)
             desired = DiscoveredEndpoint(
                 address=endpoint.addresses[0],
                 port=port,
                 additional_ports_by_name=additional_ports,
                 locality=_locality(endpoint, locality_by_node),
-                labels=labels_by_pod.get(pod_key(namespace, endpoint), _NO_LABELS),
+                labels=labels_by_pod.get(pod, _NO_LABELS),
+                lacks_labels=bool(pod.name) and pod not in labels_by_pod,
                 draining=terminating,
                 ready=ready or terminating,
                 hostname=endpoint.hostname or "",

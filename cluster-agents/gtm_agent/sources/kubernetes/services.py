@@ -233,13 +233,13 @@ class KubernetesInventory:
                     self._changed_nodes.add(change.key.name)
 
     def update_pods(self, changes: Iterable[ObjectChange[KubernetesObject]]) -> None:
-        """Record pod labels, which subsets select by, and the ports that bypass an injected sidecar."""
+        """Record the pods' labels, and the ports that bypass an injected sidecar."""
         for change in changes:
             labels = (change.object.metadata.labels if change.object else None) or _NO_LABELS
             annotations = (change.object.metadata.annotations if change.object else None) or _NO_LABELS
             if EXCLUDE_INBOUND_PORTS in annotations:
                 labels = {**labels, EXCLUDE_INBOUND_PORTS: annotations[EXCLUDE_INBOUND_PORTS]}
-            if self._labels_by_pod.get(change.key, _NO_LABELS) != labels:
+            if self._labels_by_pod.get(change.key) != (labels if change.object else None):
                 _set_or_remove(self._labels_by_pod, change.key, labels if change.object else None)
                 self._changed_pods.add(change.key)
 

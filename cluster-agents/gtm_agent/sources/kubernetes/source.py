@@ -231,7 +231,7 @@ class KubernetesSource:
         self._labels_wanted.set()
 
     def require_labels(self) -> None:
-        """Report no endpoint before pods are listed, so that a restart never hides an injected sidecar."""
+        """Report no endpoint before pods are listed, so that a restart hides no label and no sidecar."""
         self._requires_labels = True
         self.want_labels()
 

@@ -32,6 +32,7 @@ from xds.type.matcher.v3 import matcher_pb2
 from xds.type.matcher.v3 import string_pb2 as xds_string_pb2
 
 from gtm.model.document.istio.traffic_policy import ClientTlsPart
+from gtm.model.joint_security import issuer_sets
 from gtm.model.security import (
     ALWAYS,
     NEVER,
@@ -247,10 +248,20 @@ def build_jwks_clusters(jwt_policies: Iterable[ServiceSecurity]) -> list[Resourc
 
 def _jwt_filter_name(issuers: Sequence[JwtIssuer]) -> str:
     documents = dict.fromkeys(issuer.provider_name.rpartition("/")[0] for issuer in issuers)
-    return " ".join([JWT_FILTER, *documents])
+    name = " ".join([JWT_FILTER, *documents])
+    if sets := [issuer.sets for issuer in issuers if issuer.sets]:
+        name += " " + "/".join(".".join(map(str, numbers)) for numbers in sets)
+    return name
 
 
 def _jwt_requirement(issuers: Sequence[JwtIssuer]) -> jwt_pb2.JwtRequirement:
+    required = [requirement for each in issuer_sets(issuers) for requirement in _requirements_of_set(each)]
+    if len(required) == 1:
+        return required[0]
+    return jwt_pb2.JwtRequirement(requires_all=jwt_pb2.JwtRequirementAndList(requirements=required))
+
+
+def _requirements_of_set(issuers: Sequence[JwtIssuer]) -> list[jwt_pb2.JwtRequirement]:
     """Build a requirement for all required tokens. Others may be missing, but invalid ones are rejected."""
     by_provider = [jwt_pb2.JwtRequirement(provider_name=issuer.provider_name) for issuer in issuers]
     required = [
@@ -260,9 +271,7 @@ def _jwt_requirement(issuers: Sequence[JwtIssuer]) -> jwt_pb2.JwtRequirement:
         missing = jwt_pb2.JwtRequirement(allow_missing=empty_pb2.Empty())
         either = jwt_pb2.JwtRequirementOrList(requirements=[*by_provider, missing])
         required.append(jwt_pb2.JwtRequirement(requires_any=either))
-    if len(required) == 1:
-        return required[0]
-    return jwt_pb2.JwtRequirement(requires_all=jwt_pb2.JwtRequirementAndList(requirements=required))
+    return required
 
 
 def _provider(issuer: JwtIssuer) -> jwt_pb2.JwtProvider:

@@ -69,11 +69,19 @@ def _needs_report(context: HostContext, envoy_cluster_name: str) -> bool:
 def _secure_ingress_host(
     host: route_components_pb2.VirtualHost, service: Service, port: ServicePortConfig
 ) -> None:
-    security = with_gateway_tokens(port.security.requests, port.security.ingress_gateway)
-    jwt_authn_rbac.apply_security(host, for_ingress(security, service.callers.workload_trust))
-    if port.security.accepts_plaintext:
-        for route in host.routes:
-            jwt_authn_rbac.allow_plaintext_callers(route, port.security.requests)
+    def for_peers(subset: str) -> ServiceSecurity:
+        security = with_gateway_tokens(port.security.requests_to(subset), port.security.ingress_gateway)
+        return for_ingress(security, service.callers.workload_trust)
+
+    host_security = for_peers("")
+    jwt_authn_rbac.apply_security(host, host_security)
+    for route in host.routes if port.security.requests_by_subset or port.security.accepts_plaintext else ():
+        subset = names.subset_of(route.route.cluster) if route.route.cluster else ""
+        if (route_security := for_peers(subset)) != host_security:
+            jwt_authn_rbac.override_route_security(route, route_security, host_security, UNCHANGED)
+            jwt_authn_rbac.enable_jwt_filter(host, route_security)
+        if port.security.accepts_plaintext:
+            jwt_authn_rbac.allow_plaintext_callers(route, port.security.requests_to(subset))
 
 
 def _secure_outbound_host(host: route_components_pb2.VirtualHost, context: HostContext) -> None:
@@ -107,14 +115,14 @@ def _route_targets(
 
 def has_security_policy(service: Service, port: ServicePortConfig) -> bool:
     """Return whether any security policy applies to a port or to its route destinations."""
-    if service.destinations.security or service.destinations.security_by_cluster:
+    if service.destinations.request_policies:
         return True
     return port.security.requests.has_any_policy or port.security.ingress_gateway.has_any_policy
 
 
 def has_uniform_security(service: Service) -> bool:
     """Return whether one policy covers all routes, because no rule changes the request or its service."""
-    if service.destinations.security or service.destinations.security_by_cluster:
+    if service.destinations.request_policies:
         return False
     for rule in service.http_rules:
         if rule.rewrite or rule.request_headers:
@@ -153,14 +161,16 @@ def outbound_security(
 
 
 def may_mirror(
-    context: HostContext, mirror_service: ServiceKey, destinations: Collection[ServiceKey]
+    context: HostContext, mirror_service: ServiceKey, envoy_cluster_names: Collection[str]
 ) -> bool:
-    """Return whether a route may copy its requests for `destinations` to the service `mirror_service`.
+    """Return whether a route may copy its requests for these Envoy clusters to the service `mirror_service`.
 
     Mirrored requests bypass the policies of `mirror_service`, so those must allow all that the route allows.
     """
     mirror_security = dict(context.service.destinations.mirror_security).get(mirror_service, _NO_SECURITY)
-    route_policies = [_destination_security(context, destination) for destination in destinations]
+    route_policies = [
+        _destination_security(context, names.service_of(name), name) for name in envoy_cluster_names
+    ]
     if context.listener is ListenerName.EGRESS:
         trust = context.service.callers.workload_trust
         mirror_security = for_egress(mirror_security, trust)
@@ -168,16 +178,26 @@ def may_mirror(
     return all(mirror_security.admits_all_of(security) for security in route_policies)
 
 
+def jwt_policies(service: Service) -> tuple[ServiceSecurity, ...]:
+    """Return the security policies for callers in the fleet, on any port or subset, that validate JWTs."""
+    policies = [
+        security
+        for port in service.ports
+        for own in (port.security.requests, *dict(port.security.requests_by_subset).values())
+        if own.jwt_issuers
+        for security in dict.fromkeys((own, with_gateway_tokens(own, port.security.ingress_gateway)))
+    ]
+    return (*policies, *(each for _, each in service.destinations.canary_security if each.jwt_issuers))
+
+
 def public_jwt_policies(service: Service) -> tuple[ServiceSecurity, ...]:
     """Return the security policies for public clients, on any port, that validate JWTs."""
-    destinations = (*service.destinations.security, *service.destinations.security_by_cluster)
-    policies = []
-    for port in service.ports:
-        gateway_security = port.security.ingress_gateway
-        for _, security in ((service.key, port.security.requests), *destinations):
-            if security.jwt_issuers or gateway_security.jwt_issuers:
-                policies.append(_public_security(security, gateway_security))
-    return tuple(policies)
+    return tuple(
+        _public_security(security, port.security.ingress_gateway)
+        for port in service.ports
+        for security in (port.security.requests, *service.destinations.request_policies)
+        if security.jwt_issuers or port.security.ingress_gateway.jwt_issuers
+    )
 
 
 def _destination_security(
@@ -185,6 +205,9 @@ def _destination_security(
 ) -> ServiceSecurity:
     """Return a destination's policies as they are written, before any listener adapts them."""
     service, own_security = context.service, context.port.security.requests
+    for key, security in service.destinations.canary_security:
+        if key == (context.port.id, envoy_cluster_name):
+            return security
     for name, security in service.destinations.security_by_cluster:
         if name == envoy_cluster_name:
             return security

@@ -210,9 +210,9 @@ def _receiving_host(service: Service, forwarding: Forwarding) -> VirtualHost:
     for route in host.routes:
         route.ClearField("typed_per_filter_config")
         if route.route.cluster in local_clusters:
-            port, _ = local_clusters[route.route.cluster]
+            port, subset = local_clusters[route.route.cluster]
             security = _for_forwarded_caller(
-                for_ingress(port.security.requests, service.callers.workload_trust)
+                for_ingress(port.security.requests_to(subset), service.callers.workload_trust)
             )
             is_allowed = any_of_conditions([*peers, _names_a_partner(service.partner_ids_of(port))])
             invalid = AccessPolicy(

@@ -56,10 +56,10 @@ def _is_external(envoy_cluster_name: str) -> bool:
 
 def _access_depends_on_host(context: HostContext) -> bool:
     destinations = context.service.destinations
-    others = (*destinations.security, *destinations.security_by_cluster, *destinations.mirror_security)
+    others = (*destinations.request_policies, *(security for _, security in destinations.mirror_security))
     return any(
         _tests_host(policy.condition)
-        for security in (context.port.security.requests, *(security for _, security in others))
+        for security in (context.port.security.requests, *others)
         for policy in (*security.deny, *(security.allow or ()))
     )
 

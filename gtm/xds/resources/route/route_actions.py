@@ -175,15 +175,14 @@ def _mirror(mirror: Mirror) -> parts.RouteAction.RequestMirrorPolicy:
 
 
 def remove_forbidden_mirrors(
-    host: parts.VirtualHost, may_mirror: Callable[[ServiceKey, Collection[ServiceKey]], bool]
+    host: parts.VirtualHost, may_mirror: Callable[[ServiceKey, Collection[str]], bool]
 ) -> None:
-    """Remove the request mirrors that `may_mirror` forbids for a route's destinations."""
+    """Remove the request mirrors that `may_mirror` forbids for a route's Envoy clusters."""
     for route in host.routes:
         mirrors, weighted = route.route.request_mirror_policies, route.route.weighted_clusters.clusters
         clusters = [route.route.cluster] if route.route.cluster else [entry.name for entry in weighted]
-        destinations = {names.service_of(name) for name in clusters}
         for index in reversed(range(len(mirrors))):
-            if not may_mirror(names.service_of(mirrors[index].cluster), destinations):
+            if not may_mirror(names.service_of(mirrors[index].cluster), clusters):
                 del mirrors[index]
 
 

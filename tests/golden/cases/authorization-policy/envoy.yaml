@@ -212,3 +212,5 @@ RouteConfiguration:
                     typed_config:
                       '@type': type.googleapis.com/envoy.config.rbac.v3.Action
                       name: nothing-fits
+Sidecar enforced-selectors:
+  Sidecar enforced-selectors: {}

@@ -103,6 +103,8 @@ RouteConfiguration:
           gtm.jwt.public:
             '@type': type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.PerRouteConfig
             requirement_name: '[shop/web]'
+Sidecar enforced-selectors:
+  Sidecar enforced-selectors: {}
 TypedExtensionConfig:
   gtm.jwt.egress:
     typed_config:

@@ -1699,6 +1699,8 @@ RouteConfiguration:
           name: needed
           route:
             cluster: shop/old|egress
+Sidecar enforced-selectors:
+  Sidecar enforced-selectors: {}
 TypedExtensionConfig:
   gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/access:
     name: gtm.tcp/ingress/5432._.db.shop.tcp.gtm.internal checked/691a36d76f64/access

@@ -3157,6 +3157,8 @@ Secret:
                 -----END CERTIFICATE-----
 
                 '
+Sidecar enforced-selectors:
+  Sidecar enforced-selectors: {}
 Sidecar injected:shop/db:
   Listener:
     inbound|shop/db|5432:

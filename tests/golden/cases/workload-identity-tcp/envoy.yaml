@@ -1518,6 +1518,8 @@ Secret:
                 -----END CERTIFICATE-----
 
                 '
+Sidecar enforced-selectors:
+  Sidecar enforced-selectors: {}
 Sidecar injected:shop/web:
   Listener:
     inbound|shop/web|80:
