@@ -61,24 +61,24 @@ async def test_an_old_planner_counts_new_votes():
 
 
 @pytest.mark.parametrize(
-    "phases",
+    ("phases", "passed"),
     [
-        [{80: (301, 0), 443: (401, 0)}],
-        [{}, {80: (404, 0), 443: (404, 0)}],
-        [{80: (404, 0), 443: (404, 0)}, {80: (0, 0), 443: (404, 0)}],
-        [{80: (0, 0), 443: (200, 6)}, {80: (0, 0), 443: (200, 12)}],
+        ([{80: (301, 0), 443: (401, 0)}], True),
+        ([{}, {80: (404, 0), 443: (404, 0)}], False),
+        ([{80: (404, 0), 443: (404, 0)}, {80: (0, 0), 443: (404, 0)}], False),
+        ([{80: (0, 0), 443: (200, 6)}, {80: (0, 0), 443: (200, 12)}], False),
     ],
     ids=["login", "404 after 200", "port 80 closed", "slow"],
 )
-async def test_an_upgrade_changes_no_answer_for_a_host_that_passed(phases):
+async def test_an_upgrade_changes_no_answer(phases, passed):
     fleet = IngressFleet(SERVICES, port=80)
     at_eu = [{f"{EU}:{port}": response for port, response in phase.items()} for phase in phases]
     old_votes = await votes_of_old_witness(stored_records(fleet, with_votes=False), *at_eu)
-    assert passes(old_votes) == {True}
+    assert passes(old_votes) == {passed}
     upgrade_all_witnesses(fleet, old_votes)
     for port, (status, delay_s) in phases[-1].items():
         fleet.errors["eu", port] = Response(status, delay_s=delay_s) if status else REFUSED
-    assert all(fleet.run(1) or fleet.served_by("eu") == SERVICES for _ in range(45))
+    assert all(fleet.run(1) or fleet.served_by("eu") == (SERVICES if passed else []) for _ in range(45))
 
 
 @pytest.mark.parametrize("failed_before", [False, True])
