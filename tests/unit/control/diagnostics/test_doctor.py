@@ -212,6 +212,8 @@ def test_what_ends_soon_and_what_differs(world: World) -> None:
     assert told(with_beat(world, "us", version="0.9.0"))[0][1].startswith(
         "versions differ (0.9.0: us; 1.0.0: "
     )
+    both = with_beat(with_beat(world, "us", version="0.9.0"), "eu", version="0.10.0")
+    assert told(both)[0][1].startswith("versions differ (0.9.0: us; 0.10.0: eu")
     alarm = "trust domain eu.test: our last CA expires at 2023-11-15 00:00 UTC. Renew it"
     assert risks(world, trust_bundle_alerts=[alarm])[0].remedy == "Renew it"
 
