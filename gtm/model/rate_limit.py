@@ -24,9 +24,12 @@ class RateLimitRule:
     window_s: float
     burst: int
     matches: tuple[HeaderOrQueryMatch, ...] = ()
-    """A request counts against the limit if it satisfies all of these."""
+    """A request counts against the limit if it satisfies all of these, in any server's reading.
+
+    A match on `:path` ignores the query.
+    """
     exemptions: tuple[tuple[HeaderOrQueryMatch, ...], ...] = ()
-    """A request does not count if it satisfies every match of one entry."""
+    """A request does not count if it satisfies every match of one entry, in every server's reading."""
     bucket_key_headers: tuple[str, ...] = ()
     """Headers (or ADDRESS) whose values get separate buckets. Requests without the header share one."""
     cost: int = 1

@@ -6,6 +6,7 @@ gtm.xds.resources.route.route_actions renders it.
 """
 
 from dataclasses import dataclass, replace
+from http import HTTPStatus
 from typing import Literal, NamedTuple
 
 from gtm.model.ids import DocumentKey, HeaderName, ServiceKey
@@ -32,6 +33,15 @@ class HeaderOrQueryMatch:
     name: str
     value_match: TextMatch
     invert: bool = False
+
+
+ANY_HOST = "[^:]+"
+
+
+def port_match(port: int, *, is_first: bool) -> HeaderOrQueryMatch:
+    """Match the port in the authority. A caller may omit a service's first port."""
+    suffix = f"(:{port})?" if is_first else f":{port}"
+    return HeaderOrQueryMatch(":authority", TextMatch("regex", ANY_HOST + suffix))
 
 
 @dataclass(frozen=True, slots=True)
@@ -244,6 +254,13 @@ class HttpRoutingRule:
     missing_destination_status: int = 503
     session: Session | None = None
     mesh_route: MeshRoute | None = None
+
+    @property
+    def responds_with_error(self) -> bool:
+        """Whether the rule is written to reject every request that it matches."""
+        if self.direct_response is not None:
+            return self.direct_response.status >= HTTPStatus.BAD_REQUEST
+        return self.redirect is None and self.fault is not None and self.fault.abort_per_million == MILLION
 
     def for_caller_port(self, called_service_port: int) -> HttpRoutingRule:
         """Return the rule as it applies to callers of an additional port."""

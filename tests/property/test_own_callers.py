@@ -36,8 +36,8 @@ CHECKS = (
     *map(match_principal, ("*", "us.test/*", "us.test/gtm/gateway/us", "eu.test/gtm/gateway/eu")),
     *map(match_trust_domain, ("*", "us.test")),
     match_namespace("shop"),
-    *(match_header("x-gtm-source", cluster) for cluster in ("eu", "us")),
-    *(match_header(name, "*") for name in ("x-gtm-hops", "x-forwarded-client-cert", "x-team")),
+    *(match_header("x-gtm-source", cluster, admits=True) for cluster in ("eu", "us")),
+    *(match_header(name, "*", admits=True) for name in ("x-gtm-hops", "x-forwarded-client-cert", "x-team")),
     *(AttributeMatch(RequestAttribute.PEER_ADDRESS, "exact", peer) for peer in ("caller", "gateway")),
 )
 

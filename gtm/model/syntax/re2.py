@@ -12,6 +12,8 @@ lazy import re2
 
 MAX_LENGTH = 1024
 """Maximum number of characters. It keeps compiled programs below the gateways' size limit."""
+MAX_PROGRAM_SIZE = 32768
+"""The gateways' limit for a compiled program, the same as in Istio. Envoy's default is 100."""
 _MAX_DEPTH = 100
 _MAX_SIZE = 65536
 """Compilation stops at about this many instructions, which bounds its time and memory."""
@@ -53,6 +55,16 @@ def re2_error(pattern: str) -> str | None:
             return f"names {escape[1]}, which is not a Unicode class that all gateways support"
     depths = accumulate((char == "(") - (char == ")") for char in _ESCAPE_OR_CLASS.sub("", pattern))
     return "is nested too deep" if max(depths, default=0) > _MAX_DEPTH else None
+
+
+def matches_whole(pattern: str, text: str) -> bool:
+    """Return whether Envoy would match the text. An invalid pattern matches nothing."""
+    options = re2.Options()
+    options.log_errors = False
+    try:
+        return re2.fullmatch(pattern.encode(), text.encode(), options) is not None
+    except re2.error:
+        return False
 
 
 def estimate_program_size(pattern: str) -> int:

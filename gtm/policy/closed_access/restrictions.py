@@ -68,7 +68,7 @@ def find_source_denials(resources: DocumentSet) -> Iterator[ClosedAccess]:
     ]
     if not denials:
         return
-    _, host_index = _routes_and_index(resources)
+    _, host_index = routes_and_index(resources)
     for document, field_path in denials:
         if services := matched_services(document, host_index):
             yield ClosedAccess(
@@ -88,7 +88,7 @@ def served_services(resources: DocumentSet) -> list[GlobalService]:
     return [*proxied, *external.values()]
 
 
-def _routes_and_index(resources: DocumentSet) -> tuple[Sequence[HttpRouteResource], HostIndex]:
+def routes_and_index(resources: DocumentSet) -> tuple[Sequence[HttpRouteResource], HostIndex]:
     merged = merge_all_delegates(resources.virtual_services)
     routes: list[HttpRouteResource] = [*(each.document for each in merged), *resources.gateway_routes]
     return routes, build_analysis_host_index(

@@ -19,6 +19,7 @@ from gtm.policy.closed_access.residency import find_closed_failovers
 from gtm.policy.closed_access.residency_gaps import find_residency_gaps
 from gtm.policy.closed_access.restrictions import find_source_denials, find_unmet_tls
 from gtm.policy.closed_access.skipped_restrictions import find_misplaced_tls, find_skipped_filters
+from gtm.policy.closed_access.spellings import find_closed_spellings
 from gtm.policy.closed_access.tokens import find_gateway_claims, find_removed_tokens
 from gtm.policy.closed_access.unlisted_ports import find_closed_pod_ports
 from gtm.policy.closed_access.unpublished import find_private_ports, find_private_routes
@@ -40,6 +41,7 @@ FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = (
     find_restricted_hosts,
     find_https_only_hosts,
     find_source_denials,
+    find_closed_spellings,
     find_removed_tokens,
     find_gateway_claims,
     find_caller_rules,

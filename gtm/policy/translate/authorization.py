@@ -296,35 +296,39 @@ def _operation_condition(
 ) -> AccessCondition:
     return all_of_conditions(
         [
-            *_include_exclude(operation.hosts, operation.not_hosts, match_host),
+            *_spelled_conditions(operation.hosts, operation.not_hosts, _any_value(match_host), admits=admits),
             *_include_exclude(
                 operation.ports,
                 operation.not_ports,
                 lambda text: ALWAYS if text in service_port else NEVER,
             ),
             *_include_exclude(operation.methods, operation.not_methods, match_method),
-            *_path_conditions(operation.paths, operation.not_paths, match_paths, admits=admits),
+            *_spelled_conditions(operation.paths, operation.not_paths, match_paths, admits=admits),
         ]
     )
 
 
-def _path_conditions(
-    paths: Sequence[str], not_paths: Sequence[str], match: Callable[..., AccessCondition], *, admits: bool
+def _spelled_conditions(
+    values: Sequence[str], not_values: Sequence[str], match: Callable[..., AccessCondition], *, admits: bool
 ) -> Iterator[AccessCondition]:
-    """Like `_include_exclude`. An excluded path has the opposite effect on the caller."""
-    if paths:
-        yield match(paths, admits=admits)
-    if not_paths:
-        yield negate_condition(match(not_paths, admits=not admits))
+    """Like `_include_exclude`, for text that clients spell. `not_values` have the opposite effect on them."""
+    if values:
+        yield match(values, admits=admits)
+    if not_values:
+        yield negate_condition(match(not_values, admits=not admits))
+
+
+def _any_value(match: Callable[..., AccessCondition]) -> Callable[..., AccessCondition]:
+    return lambda values, admits: any_of_conditions(match(value, admits=admits) for value in values)
 
 
 def _when_condition(
     when: WhenPart, policy_namespace: str, service_port: PortNumbers, *, admits: bool
 ) -> AccessCondition:
-    if when.key.lower() == f"request.headers[{PATH_HEADER}]":
-        return all_of_conditions(
-            _path_conditions(when.values, when.not_values, match_path_header, admits=admits)
-        )
+    if when.key.startswith("request.headers["):
+        name = when.key.removeprefix("request.headers[").removesuffix("]").lower()
+        match = match_path_header if name == PATH_HEADER else _any_value(partial(match_header, name))
+        return all_of_conditions(_spelled_conditions(when.values, when.not_values, match, admits=admits))
     return all_of_conditions(
         _include_exclude(
             when.values, when.not_values, _condition_builder(when.key, policy_namespace, service_port)
@@ -347,7 +351,6 @@ def _condition_builder(
         "request.auth.audiences": lambda text: match_string(RequestAttribute.CLAIM, text, ("aud",)),
         "request.auth.presenter": lambda text: match_string(RequestAttribute.CLAIM, text, ("azp",)),
         "destination.port": lambda text: ALWAYS if text in service_port else NEVER,
-        "request.headers": lambda text: match_header(subscripts[0].lower(), text),
         "request.auth.claims": lambda text: match_string(RequestAttribute.CLAIM, text, subscripts),
     }
     return builder_by_key[condition_key.partition("[")[0]]

@@ -2,19 +2,51 @@
 """Translates one value in an AuthorizationPolicy, such as a host or a principal, into a condition. Pure."""
 
 import re
+from typing import Literal
 
-from gtm.model.security import NEVER, AccessCondition, AttributeMatch, RequestAttribute, all_of_conditions
+from gtm.model.security import (
+    NEVER,
+    AccessCondition,
+    AttributeMatch,
+    RequestAttribute,
+    all_of_conditions,
+    any_of_conditions,
+    negate_condition,
+)
+from gtm.model.spellings import headers
+from gtm.model.traffic import HeaderOrQueryMatch
 
 
-def match_header(name: str, value_pattern: str) -> AccessCondition:
+def match_header(name: str, value_pattern: str, *, admits: bool) -> AccessCondition:
+    """Match a header. `admits` says whether a match counts in the caller's favour."""
     # Envoy exposes the Host header only as :authority.
     if name in {"host", ":authority"}:
-        return match_host(value_pattern)
-    return (
-        match_method(value_pattern)
-        if name == ":method"
-        else match_string(RequestAttribute.HEADER, value_pattern, (name,))
-    )
+        return match_host(value_pattern, admits=admits)
+    if name == ":method":
+        return match_method(value_pattern)
+    as_sent = match_string(RequestAttribute.HEADER, value_pattern, (name,))
+    if headers.has_one_reading(name) or (admits and value_pattern == "*"):
+        return as_sent
+    if not admits:
+        regex = None if value_pattern == "*" else _glob_to_regex(value_pattern, r"\C*")
+        return any_of_conditions(map(_header_condition, headers.value_in_any_reading(name, regex)))
+    conditions = [
+        as_sent,
+        *(negate_condition(_header_condition(each)) for each in headers.other_spellings(name)),
+    ]
+    if as_sent.match_type != "exact" and "," not in value_pattern and headers.may_be_repeated(name):
+        # A policy always sees the values joined.
+        value = _glob_to_regex(value_pattern, "[^,]*")
+        conditions.append(
+            AttributeMatch(RequestAttribute.HEADER, "regex", rf"{value}(?:,[ \t]*{value})*", (name,))
+        )
+    return all_of_conditions(conditions)
+
+
+def _header_condition(match: HeaderOrQueryMatch) -> AccessCondition:
+    text = match.value_match
+    kind: Literal["present", "regex"] = "present" if text.kind == "present" else "regex"
+    return AttributeMatch(RequestAttribute.HEADER, kind, text.value, (match.name,))
 
 
 def match_method(value_pattern: str) -> AccessCondition:
@@ -101,10 +133,7 @@ def match_request_principal(value_pattern: str) -> AccessCondition:
     )
 
 
-def match_host(value_pattern: str) -> AccessCondition:
-    return AttributeMatch(
-        RequestAttribute.HEADER,
-        "regex",
-        f"(?i:{_glob_to_regex(value_pattern, '[^:]*')})(?::[0-9]+)?",
-        (":authority",),
-    )
+def match_host(value_pattern: str, *, admits: bool) -> AccessCondition:
+    host = _glob_to_regex(value_pattern, "[^:]*")
+    regex = f"(?i:{host})(?::[0-9]+)?" if admits else headers.host_in_any_reading(host)
+    return AttributeMatch(RequestAttribute.HEADER, "regex", regex, (":authority",))

@@ -38,7 +38,6 @@ from gtm.model.syntax.mixer_expression import (
     parse_mixer_value,
 )
 from gtm.model.traffic import HeaderOrQueryMatch, TextMatch
-from gtm.policy.translate.rate_limit import path_header_match
 from gtm.policy.translate.virtual_service import translate_string_match
 
 ROOT = "istio-system"
@@ -342,12 +341,7 @@ def _match_or_constant(
     ):
         # The fallback literal matches when the header is missing.
         return HeaderOrQueryMatch(resolved.header_name, TextMatch("present"), invert=should_match)
-    match = (
-        path_header_match(text_match)
-        if resolved.header_name == ":path"
-        else HeaderOrQueryMatch(resolved.header_name, text_match)
-    )
-    return HeaderOrQueryMatch(match.name, match.value_match, invert=not should_match)
+    return HeaderOrQueryMatch(resolved.header_name, text_match, invert=not should_match)
 
 
 def _matches_text(literal: str, text_match: TextMatch) -> bool:

@@ -6,7 +6,6 @@ Envoy configuration, and gtm.policy.translate.mixer_quota translates the depreca
 """
 
 import math
-import re
 
 from gtm.model.document import GlobalService
 from gtm.model.document.rate_limits import EachClientPart, LimitedRequestsPart, RateLimitPart
@@ -32,15 +31,6 @@ def translate_rate_limits(
     )
 
 
-def path_header_match(text: TextMatch) -> HeaderOrQueryMatch:
-    """Convert a path match to a match on the `:path` header, which includes the query string."""
-    if text.kind == "exact":
-        return HeaderOrQueryMatch(":path", TextMatch("regex", re.escape(text.value) + r"(?:[?#].*)?"))
-    if text.kind == "regex":
-        return HeaderOrQueryMatch(":path", TextMatch("regex", f"(?:{text.value})(?:[?#].*)?"))
-    return HeaderOrQueryMatch(":path", text)
-
-
 def _limit(rule: RateLimitPart, listeners: frozenset[str], gateway_count: int) -> RateLimitRule:
     divisor = gateway_count if rule.of == "fleet" else 1
     burst = rule.burst or rule.requests
@@ -59,10 +49,9 @@ def _limit(rule: RateLimitPart, listeners: frozenset[str], gateway_count: int) -
 
 
 def _field_matches(match: LimitedRequestsPart) -> tuple[HeaderOrQueryMatch, ...]:
-    fields = [path_header_match(translate_string_match(match.path))] if match.path is not None else []
+    fields = [HeaderOrQueryMatch(":path", translate_string_match(match.path))] if match.path else []
     if match.methods:
-        # Some servers read `post` as POST.
-        fields.append(HeaderOrQueryMatch(":method", TextMatch("regex", f"(?i:{'|'.join(match.methods)})")))
+        fields.append(HeaderOrQueryMatch(":method", TextMatch("regex", "|".join(match.methods))))
     return (
         *fields,
         *(HeaderOrQueryMatch(name, translate_string_match(value)) for name, value in match.headers.items()),

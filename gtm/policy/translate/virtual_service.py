@@ -51,6 +51,7 @@ from gtm.model.traffic import (
     Rewrite,
     RouteFaultInjection,
     TextMatch,
+    port_match,
 )
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.hosts import MESH, SCHEME_PORTS, HostIndex
@@ -288,9 +289,7 @@ def _match(match: HttpMatchPart, default_gateway_names: tuple[str, ...], first_s
         if value
     ]
     if match.port is not None:
-        port_suffix = f":{match.port}"
-        pattern = f"[^:]+({port_suffix})?" if match.port == first_service_port else f"[^:]+{port_suffix}"
-        fields.append(HeaderOrQueryMatch(":authority", TextMatch("regex", pattern)))
+        fields.append(port_match(match.port, is_first=match.port == first_service_port))
     headers = [(name, translate_string_match(value), False) for name, value in match.headers.items()]
     headers += [(name, translate_string_match(value), True) for name, value in match.without_headers.items()]
     fields += [

@@ -14,6 +14,7 @@ from gtm.identity.svid import SECRET_NAMES, SVID_FILE_NAMES
 from gtm.model.ids import ClusterName
 from gtm.model.locality import Locality
 from gtm.model.syntax.ip_prefix import is_address
+from gtm.model.syntax.re2 import MAX_PROGRAM_SIZE
 from gtm.xds.gateway.connection_limits import PUBLIC_LIMIT, render_public_limit
 from gtm.xds.gateway.drill_faults import FAULTS
 from gtm.xds.gateway.log_control import LOG_CONTROL, render_log_control
@@ -36,8 +37,6 @@ from gtm.xds.resources.names import (
 )
 from gtm.xds.server.load_reports import LATENCY_BUCKETS, render_stats_sink
 
-_MAX_REGEX_PROGRAM_SIZE = 32768
-"""The maximum RE2 program size, the same as in Istio. Envoy's default is 100."""
 _AGENT, _ADMIN, _SPIRE = "gtm-agent", "gtm-admin", "gtm-spire"
 _HTTP_MANAGER = "envoy.extensions.filters.network.http_connection_manager"
 _SERVICE_KEY = r"[^.|/@]+/[^.|/@]+"
@@ -100,7 +99,7 @@ DYNAMIC_RESOURCES: Json = {
 }
 REGEX_LIMIT_LAYER: Json = {
     "name": "expressions",
-    "static_layer": {"re2.max_program_size.error_level": _MAX_REGEX_PROGRAM_SIZE},
+    "static_layer": {"re2.max_program_size.error_level": MAX_PROGRAM_SIZE},
 }
 
 

@@ -251,6 +251,7 @@ def test_the_manual_lists_every_cause():
     # The tests in tests/unit/policy/closed_access have the resources for these causes.
     others = {"unlisted-ports", "any-identity", "service-claims", "gateway-connections"}
     others |= {"endpoint-labels", "canary-policies", "mixed-endpoints"}
+    others.add("path-spelling")
     assert documented == {*CASES, *REJECTED_WHEN_NEW, *others} >= DENIALS_BY_CAUSE.keys()
 
 

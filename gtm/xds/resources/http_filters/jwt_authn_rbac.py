@@ -45,6 +45,7 @@ from gtm.model.security import (
     RequestAttribute,
     ServiceSecurity,
 )
+from gtm.model.spellings.paths import QUERY
 from gtm.xds.resource import CLUSTER, Resource, make_resource
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters import peer_rbac, rbac_rewrites, token_removal
@@ -463,8 +464,7 @@ def _path_regex(attribute_match: AttributeMatch) -> str:
     )
     before = any_rest if attribute_match.match_type in {"suffix", "present"} else ""
     after = any_rest if attribute_match.match_type == "prefix" else ""
-    # `.` would not match a byte that is invalid in UTF-8, so such a query would bypass the rule.
-    return rf"(?:{before}{text}{after})(?:[?#]\C*)?"
+    return f"(?:{before}{text}{after}){QUERY}"
 
 
 def _set_extension_config(config: extension_pb2.TypedExtensionConfig, name: str, message: Message) -> None:

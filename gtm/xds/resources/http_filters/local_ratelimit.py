@@ -16,6 +16,7 @@ from envoy.extensions.filters.network.http_connection_manager.v3 import http_con
 from envoy.type.v3 import http_status_pb2, percent_pb2, token_bucket_pb2
 
 from gtm.model.rate_limit import ADDRESS, RateLimitListener, RateLimitRule, ServiceRateLimits
+from gtm.model.spellings import headers
 from gtm.model.traffic import HeaderOrQueryMatch
 from gtm.xds.resources.http_filters.feature import ALL_LISTENERS, HostContext, HttpFeature
 from gtm.xds.resources.proto import boolean, pack, proto_duration, uint32
@@ -56,7 +57,11 @@ def apply_rate_limits(
             route_actions.header_value_option(name, value.replace("%", "%%"))
             for name, value in limits.response_headers
         ],
-        rate_limits=[_rate_limit(limit) for limit in applicable],
+        rate_limits=[
+            _rate_limit(limit, matches)
+            for limit in applicable
+            for matches in headers.in_any_reading(limit.matches)
+        ],
         descriptors=[descriptor for limit in by_bucket.values() for descriptor in _descriptors(limit)],
         max_dynamic_descriptors=uint32(MAX_CLIENT_BUCKETS),
         # Send gRPC callers RESOURCE_EXHAUSTED, because many retry UNAVAILABLE immediately.
@@ -73,23 +78,25 @@ def _bucket(max_tokens: int, tokens_per_fill: int, fill_interval_s: float) -> to
     )
 
 
-def _rate_limit(limit: RateLimitRule) -> parts.RateLimit:
-    rate_limit = parts.RateLimit(actions=list(_actions(limit)))
+def _rate_limit(limit: RateLimitRule, matches: headers.Conditions) -> parts.RateLimit:
+    rate_limit = parts.RateLimit(actions=list(_actions(limit, matches)))
     if limit.cost != 1:
         rate_limit.hits_addend.number.value = limit.cost
     return rate_limit
 
 
-def _actions(limit: RateLimitRule) -> Iterator[parts.RateLimit.Action]:
+def _actions(limit: RateLimitRule, matches: headers.Conditions) -> Iterator[parts.RateLimit.Action]:
     """Yield the actions that build a request's descriptor. Requests that fail a condition do not count."""
     # The entry is the same with and without `matches`, so limits in one bucket group share a bucket.
     bucket_name = limit.bucket_group or limit.name
-    if limit.matches:
-        yield _header_match_action("limit", bucket_name, limit.matches, expect_match=True)
+    if matches:
+        yield _header_match_action("limit", bucket_name, matches, expect_match=True)
     else:
         yield _Action(generic_key=_Action.GenericKey(descriptor_key="limit", descriptor_value=bucket_name))
     for number, fields in enumerate(limit.exemptions):
-        yield _header_match_action(f"condition-{number}", "met", fields, expect_match=False)
+        yield _header_match_action(
+            f"condition-{number}", "met", headers.in_every_reading(fields), expect_match=False
+        )
     for name in limit.bucket_key_headers:
         if name == ADDRESS:
             # An IPv6 client controls a whole /64.

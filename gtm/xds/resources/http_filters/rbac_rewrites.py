@@ -31,6 +31,7 @@ from gtm.model.security import (
     any_of_conditions,
     negate_condition,
 )
+from gtm.model.syntax.re2 import matches_whole
 from gtm.xds.resources.names import PATH_HEADER, REWRITTEN_HEADER_PREFIX
 from gtm.xds.resources.proto import pack
 
@@ -157,7 +158,7 @@ def _evaluate_check(check: AttributeMatch, constant_value: str | None) -> Access
         "prefix": constant_value.startswith(check.match_value),
         "suffix": constant_value.endswith(check.match_value),
         "present": True,
-        "regex": check.match_type == "regex" and re.fullmatch(check.match_value, constant_value) is not None,
+        "regex": check.match_type == "regex" and matches_whole(check.match_value, constant_value),
     }
     return ALWAYS if matches[check.match_type] else NEVER
 

@@ -8,6 +8,7 @@ from envoy.config.route.v3 import route_components_pb2
 from gtm.xds.resources.route import route_actions
 
 AuthorityMatchers = list[route_components_pb2.HeaderMatcher]
+_PORT = r":[^:\]]*"
 
 
 def select_domains(rule_domains: list[str], all_host_domains: tuple[str, ...]) -> list[AuthorityMatchers]:
@@ -33,6 +34,15 @@ def select_domains(rule_domains: list[str], all_host_domains: tuple[str, ...]) -
 
 
 def _domains_matcher(domains: Iterable[str]) -> route_components_pb2.HeaderMatcher:
-    """Match an authority against these hosts and wildcards, with or without a port."""
-    escaped = "|".join(domain.replace(".", "[.]").replace("*", ".+") for domain in domains)
-    return route_actions.authority_matcher(f"(?i:{escaped})(?::[0-9]+)?")
+    """Match the authorities that Envoy routes to these hosts and wildcards.
+
+    Envoy ignores the last colon and any text after it, unless a `]` follows, as in an IPv6 address.
+    """
+    escaped = [domain.replace(".", "[.]") for domain in domains]
+    alternatives = []
+    if hosts := "|".join(domain for domain in escaped if domain[0] != "*"):
+        alternatives.append(f"(?:{hosts})(?:{_PORT})?")
+    if suffixes := [domain[1:] for domain in escaped if domain[0] == "*"]:
+        suffix = f"(?:{'|'.join(suffixes)})"
+        alternatives += [f".+{suffix}{_PORT}", rf"(?:[^:]+|.*\][^:]*){suffix}"]
+    return route_actions.authority_matcher(f"(?i:{'|'.join(alternatives)})")

@@ -45,7 +45,7 @@ from gtm.xds.resources.names import (
     ListenerName,
 )
 from gtm.xds.resources.proto import as_field, boolean
-from gtm.xds.resources.route import loops, retry_policy, route_actions, skipped_rules
+from gtm.xds.resources.route import error_routes, loops, retry_policy, route_actions, skipped_rules
 from gtm.xds.resources.route.domain_matchers import AuthorityMatchers, select_domains
 from gtm.xds.resources.route.restricted_hosts import restrict_clients
 
@@ -339,7 +339,7 @@ def _virtual_host(
 
 
 class _ApplicableRules(NamedTuple):
-    groups: list[tuple[AuthorityMatchers, list[tuple[HttpRoutingRule, Match, int]]]]
+    groups: list[tuple[AuthorityMatchers, list[error_routes.RuleMatch]]]
     """Groups of (rule, match, number of `skipped` before it), each with the matchers that select its hosts.
     No matchers means all."""
     skipped: list[route_components_pb2.RouteMatch]
@@ -365,7 +365,7 @@ def _applicable_rules(context: HostContext, domains: tuple[str, ...]) -> _Applic
                 elif match.is_skipped and counts_skipped:
                     for matchers in authorities:
                         rules.skipped.extend(skipped_rules.skipped_conditions(match, matchers))
-        if matches:
+        if matches := error_routes.for_every_spelling(matches, port.number):
             rules.groups.extend((matchers, matches) for matchers in authorities)
     return rules
 

@@ -118,8 +118,8 @@ def test_all_fields_of_one_part_and_any_of_several_parts_must_fit() -> None:
     assert condition("[{to: [{operation: {methods: [GET]}}, {operation: {methods: [POST]}}]}]") == AnyOf(
         (get, post)
     )
-    red = AttributeMatch(RequestAttribute.HEADER, "prefix", "r", ("x",))
-    both = "to: [{operation: {methods: [GET]}}], when: [{key: 'request.headers[X]', values: [r*]}]"
+    red = AttributeMatch(RequestAttribute.HEADER, "exact", "red", ("x",))
+    both = "to: [{operation: {methods: [GET]}}], when: [{key: 'request.headers[X]', values: [red]}]"
     assert condition(f"[{{{both}}}]") == All((get, red))
     assert condition("[{to: [{operation: {notMethods: [GET, POST]}}]}]") == Not(AnyOf((get, post)))
     assert condition("[]") == NEVER

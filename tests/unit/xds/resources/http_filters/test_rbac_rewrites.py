@@ -85,10 +85,10 @@ def test_a_path_that_could_be_read_as_another_one_is_denied_where_policies_decid
 @pytest.mark.parametrize(
     ("rule", "inside"),
     [
-        ("when: [{key: 'request.headers[x-set]', values: [new]}]", True),
-        ("when: [{key: 'request.headers[x-set]', values: [old]}]", False),
-        ("when: [{key: 'request.headers[x-gone]', values: ['*']}]", False),
-        ("when: [{key: 'request.headers[x-gone]', notValues: [a]}]", True),
+        ("when: [{key: 'request.headers[role]', values: [new]}]", True),
+        ("when: [{key: 'request.headers[role]', values: [old]}]", False),
+        ("when: [{key: 'request.headers[gone]', values: ['*']}]", False),
+        ("when: [{key: 'request.headers[gone]', notValues: [a]}]", True),
         ("to: [{operation: {hosts: [new.example]}}]", True),
         ("to: [{operation: {notHosts: ['*.example']}}]", False),
     ],
@@ -96,7 +96,7 @@ def test_a_path_that_could_be_read_as_another_one_is_denied_where_policies_decid
 def test_headers_and_authorities_are_judged_as_they_will_be(rule: str, inside: bool) -> None:
     route = Route()
     route.route.host_rewrite_literal = "new.example"
-    change_headers(route, HeaderChange(set=(("x-set", "new"),), remove=("x-gone",)), HeaderChange())
+    change_headers(route, HeaderChange(set=(("role", "new"),), remove=("gone",)), HeaderChange())
     security = request_rewrite_of(route, route).for_original_request(allowed(f"[{{{rule}}}]"))
     assert security.allow is not None
     assert security.allow[0].condition == (ALWAYS if inside else NEVER)
@@ -105,14 +105,14 @@ def test_headers_and_authorities_are_judged_as_they_will_be(rule: str, inside: b
 @pytest.mark.parametrize(
     "change",
     [
-        HeaderChange(set=(("x-set", "%REQ(x-other)%"),)),
-        HeaderChange(add=(("x-set", "new"),)),
-        HeaderChange(remove=("x-set",), add=(("x-set", "new"),)),
+        HeaderChange(set=(("role", "%REQ(x-other)%"),)),
+        HeaderChange(add=(("role", "new"),)),
+        HeaderChange(remove=("role",), add=(("role", "new"),)),
     ],
 )
 def test_a_header_that_only_the_request_tells_is_made_ahead(change: HeaderChange) -> None:
     route = Route(match=Match(prefix="/old"))
     change_headers(route, change, HeaderChange())
-    security = allowed("[{when: [{key: 'request.headers[x-set]', values: [new]}]}]")
-    wanted = AttributeMatch(RequestAttribute.HEADER, "exact", "new", ("x-gtm-new-x-set",))
+    security = allowed("[{when: [{key: 'request.headers[role]', values: [new]}]}]")
+    wanted = AttributeMatch(RequestAttribute.HEADER, "exact", "new", ("x-gtm-new-role",))
     assert condition(request_rewrite_of(route, route).for_original_request(security)) == wanted
