@@ -12,6 +12,8 @@ from gtm.model.world import World
 from gtm.policy.analysis import rules
 from gtm.policy.analysis.placement import check_routing_policies, known_regions
 from gtm.policy.analysis.site_orders import invalid_site_orders, site_orders_not_served
+from gtm.policy.closed_access.report import as_finding, unaccepted
+from gtm.policy.closed_access.site_rules import find_site_rule_gaps
 from gtm.policy.costs.callers import clusters_without_callers
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.document_set import build_document_set
@@ -30,6 +32,7 @@ def routing_findings(world: World) -> list[Finding]:
     return [
         # A host that was handed over goes where the administrator intends.
         *(finding for finding in rules.hosts_claimed_twice(resources) if finding.severity is Severity.ERROR),
+        *(as_finding(gap, Severity.WARNING) for gap in unaccepted(find_site_rule_gaps(resources))),
         *(finding_on(Severity.WARNING, *finding) for finding in policies),
         *(finding for finding in orders if finding.severity is Severity.ERROR),
         *(finding for finding in rules.traffic_rules_unfit(resources) if finding.dead_end),

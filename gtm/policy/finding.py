@@ -99,6 +99,18 @@ def undefined_destination(
     return replace(finding_on(Severity.WARNING, document, field_path, message, hint), dead_end=not is_mirror)
 
 
+def with_errors(findings: Iterable[Finding], errors: Iterable[Finding]) -> list[Finding]:
+    """Add `errors` to `findings`. An error that is already there as a warning takes that warning's place."""
+    remaining = {(error.document, error.path, error.message): error for error in errors}
+    raised = [
+        replace(finding, severity=Severity.ERROR)
+        if remaining.pop((finding.document, finding.path, finding.message), None)
+        else finding
+        for finding in findings
+    ]
+    return [*raised, *remaining.values()]
+
+
 def with_dead_ends_as_errors(findings: Iterable[Finding]) -> list[Finding]:
     """Turn dead ends into errors, as istioctl's IST0101 does, for a complete set of resources.
 

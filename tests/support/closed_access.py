@@ -271,11 +271,36 @@ def _residency_gap():
     return Case(service, CASES["residency"].others, [edited(service, routing={})])
 
 
+def _unknown_site():
+    service = public_service("typo", routing={"policy": {"forbiddenClusters": ["ue"]}})
+    return Case(service, [], [annotated(service, {"gtm.internal/future-sites": "ue"})])
+
+
+def _missing_region():
+    targets = [{"cluster": "office", "address": "127.0.0.9"}]
+    service = public_service("office", targets=targets, routing={"policy": {"allowedRegions": ["office"]}})
+    return Case(service, [], [resource("Cluster", "office", {"locality": {"region": "office"}})])
+
+
+def _residency_copy():
+    routing = {"policy": {"residency": {"eu": ["eu"]}}}
+    service = public_service("copy", hosts=["www.copy.test"], routing=routing)
+    transfer = {"allow": [{"address": "127.0.0.53"}]}
+    soa = {"mname": "ns.example.net", "rname": "admin@example.net"}
+    spec = {"origin": "copy.test", "ns": ["ns.example.net"], "soa": soa, "transfer": transfer}
+    zone = resource("DnsZone", "copy", spec)
+    fixed = edited(zone, transfer=transfer | {"clientLocality": "eu"})
+    return Case(zone, [*CASES["residency"].others, service], [fixed])
+
+
 _WILDCARD = {"hosts": ["*.wild.test"], "ports": [{"number": 80, "name": "http", "protocol": "HTTP"}]}
 REJECTED_WHEN_NEW = {
     "skipped-tls": _tls_rule("caller/web", "web.callee.global", [public_service("callee")]),
     "wildcard-tls": _tls_rule("wild/api", "api.wild.test", [resource("ServiceEntry", "wild/all", _WILDCARD)]),
     "skipped-filter": _skipped_filter(),
     "residency-gap": _residency_gap(),
+    "unknown-site": _unknown_site(),
+    "missing-region": _missing_region(),
+    "residency-copy": _residency_copy(),
 }
 """Stored resources whose callers gateways do not deny."""

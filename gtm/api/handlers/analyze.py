@@ -14,11 +14,19 @@ from gtm.api.http.responses import json_response, read_body
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes.findings import findings_of, gateway_use_of
 from gtm.control.writes.plan_change import with_changes_applied
+from gtm.control.writes.site_rules import check_site_rules
 from gtm.dns.zones.size_limits import check_zone_sizes
 from gtm.model.ids import DocumentName, RuleId, Sentence
 from gtm.model.world import World
 from gtm.policy.analysis.rules import RULES
-from gtm.policy.finding import Severity, describe_rules, rule_of, sort_by_severity, with_dead_ends_as_errors
+from gtm.policy.finding import (
+    Severity,
+    describe_rules,
+    rule_of,
+    sort_by_severity,
+    with_dead_ends_as_errors,
+    with_errors,
+)
 from gtm.policy.load import LoadedManifest, load_manifest_text
 from gtm.policy.multicluster.implicit_services import is_implied
 lazy from gtm.control.diagnostics import reported_state
@@ -93,6 +101,7 @@ def analysis_of(world: World, manifest_text: str | None, *, etcd_connected: bool
             documents, world.created, load_findings=loaded.findings, gateway_use=gateway_use_of(proposed)
         )
     )
+    findings = with_errors(findings, check_site_rules(world.documents.values(), documents))
     findings += reported_state.reported_findings(world, proposed, etcd_connected=etcd_connected)
     findings += routes_to_fewer_clusters(proposed)
     return Analysis(

@@ -98,12 +98,15 @@ class PolicyPart(Part):
             self.allowed_regions and region not in self.allowed_regions
         )
 
+    def forbids_cluster(self, cluster: str) -> bool:
+        """Return whether the policy forbids a cluster by its name."""
+        return cluster in self.forbidden_clusters or bool(
+            self.allowed_clusters and cluster not in self.allowed_clusters
+        )
+
     def forbids(self, cluster: str, region: str) -> bool:
         """Return whether the policy forbids a cluster for all callers."""
-        is_forbidden_by_name = cluster in self.forbidden_clusters or (
-            bool(self.allowed_clusters) and cluster not in self.allowed_clusters
-        )
-        return is_forbidden_by_name or self.forbids_region(region)
+        return self.forbids_cluster(cluster) or self.forbids_region(region)
 
     def residency_allows(self, caller_region: str, serving_region: str) -> bool:
         """Return whether residency allows `serving_region` to serve callers from `caller_region`."""

@@ -155,12 +155,10 @@ def known_regions(clusters: Iterable[Cluster], client_maps: Iterable[ClientMap])
 
 
 def _policy_names(policy: PolicyPart) -> Iterator[tuple[str, str, str]]:
-    """Yield (path, kind, name) for each cluster and region that a policy names."""
+    """Yield (path, kind, name) for each cluster and region that a policy allows or has a rule for."""
     for field, kind, names in (
         ("allowedClusters", "Cluster", policy.allowed_clusters),
-        ("forbiddenClusters", "Cluster", policy.forbidden_clusters),
         ("allowedRegions", "region", policy.allowed_regions),
-        ("forbiddenRegions", "region", policy.forbidden_regions),
     ):
         yield from ((f"{field}[{index}]", kind, name) for index, name in enumerate(names))
     for source, allowed_regions in policy.residency.items():

@@ -3,7 +3,7 @@
 
 from collections.abc import Iterator
 
-from gtm.model.document import ClientMapSpec, DnsPublication, DnsZone, Document, GlobalService, Routing
+from gtm.model.document import ClientMapSpec, GlobalService, Routing
 from gtm.model.geography.site_orders import (
     caller_order,
     client_orders,
@@ -11,7 +11,7 @@ from gtm.model.geography.site_orders import (
     regions_by_client_locality,
 )
 from gtm.policy.analysis.all_routes import translate_all_routes
-from gtm.policy.analysis.dns import is_within
+from gtm.policy.analysis.zone_copies import routing_of, routing_owners_in, zone_copies
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.multicluster.implicit_services import is_implied
 from gtm.policy.translate.document_set import DocumentSet
@@ -49,21 +49,14 @@ def invalid_site_orders(resources: DocumentSet) -> Iterator[Finding]:
 
 def site_orders_not_served(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a DnsPublication or zone transfer with a name that has orderByLocality. It has one answer."""
-    copies: list[tuple[Document, str, str, str, str | None]] = [
-        (each, "spec.clientLocality", "the provider gives", each.spec.zone, each.spec.client_locality)
-        for each in resources.publications
-    ]
-    copies += [
-        (each, "spec.transfer.clientLocality", "secondaries give", each.spec.origin, transfer.client_locality)
-        for each in resources.zones
-        if (transfer := each.spec.transfer)
-    ]
     client_map = resources.client_map.spec if resources.client_map else None
-    for document, path, servers, zone, locality in copies:
+    for document, path, servers, zone, locality in zone_copies(resources):
         affected = [
-            name
-            for name, routing in _routings_in(resources, zone)
-            if routing.site_orders and _depends_on_client(routing, client_map)
+            str(owner.service if isinstance(owner, GlobalService) else owner.key)
+            for owner in routing_owners_in(resources, zone)
+            if (routing := routing_of(owner))
+            and routing.site_orders
+            and _depends_on_client(routing, client_map)
         ]
         if not affected:
             continue
@@ -78,24 +71,6 @@ def site_orders_not_served(resources: DocumentSet) -> Iterator[Finding]:
             message = f"{servers} all clients the same answer, and cannot follow {orders}"
             hint += ", or set clientLocality to the locality whose answers all may get"
             yield finding_on(Severity.ERROR, document, path, message, hint)
-
-
-def _routings_in(resources: DocumentSet, zone: str) -> Iterator[tuple[str, Routing]]:
-    """Yield the settings that may apply to a name in a zone. A service without hosts may discover any."""
-    owners: list[DnsZone | DnsPublication] = [each for each in resources.zones if each.spec.origin == zone]
-    owners += [each for each in resources.publications if each.spec.zone == zone]
-    for owner in owners:
-        if owner.spec.default_routing is not None:
-            yield str(owner.key), owner.spec.default_routing
-    discovers_hosts = any(owner.spec.cluster_hosts for owner in owners)
-    for service in resources.services:
-        hosts = service.spec.hosts
-        if (
-            any(is_within(host, zone) for host in hosts)
-            if hosts
-            else discovers_hosts and not is_implied(service)
-        ):
-            yield str(service.service), service.spec.routing
 
 
 def _depends_on_client(routing: Routing, client_map: ClientMapSpec | None) -> bool:

@@ -11,7 +11,9 @@ from gtm.policy.translate.document_set import DocumentSet, GatewayUse
 
 ACCEPT_ANNOTATION = "gtm.internal/accept-closed"
 """Lists the causes whose effect on a resource is intended, separated by commas."""
-_CAUSES_WITHOUT_GATEWAYS = frozenset({"unlisted-ports", "residency-gap"})
+_CAUSES_WITHOUT_GATEWAYS = frozenset(
+    {"unlisted-ports", "residency-gap", "unknown-site", "missing-region", "residency-copy"}
+)
 
 
 def unaccepted_closed_access(resources: DocumentSet) -> Iterator[ClosedAccess]:

@@ -18,6 +18,7 @@ from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.closed_access.residency import find_closed_failovers
 from gtm.policy.closed_access.residency_gaps import find_residency_gaps
 from gtm.policy.closed_access.restrictions import find_source_denials, find_unmet_tls
+from gtm.policy.closed_access.site_rules import find_site_rule_gaps
 from gtm.policy.closed_access.skipped_restrictions import find_misplaced_tls, find_skipped_filters
 from gtm.policy.closed_access.spellings import find_closed_spellings
 from gtm.policy.closed_access.tokens import find_gateway_claims, find_removed_tokens
@@ -34,6 +35,7 @@ FINDERS: tuple[Callable[[DocumentSet], Iterator[ClosedAccess]], ...] = (
     find_unknown_selectors,
     find_closed_failovers,
     find_residency_gaps,
+    find_site_rule_gaps,
     find_closed_pod_ports,
     find_unmet_tls,
     find_misplaced_tls,

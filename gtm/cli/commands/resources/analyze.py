@@ -24,14 +24,17 @@ from gtm.policy.finding import (
     rule_of,
     sort_by_severity,
     with_dead_ends_as_errors,
+    with_errors,
 )
 lazy from gtm.api.upgrade_check import check_upgrade, runs_older_release
 lazy from gtm.control.writes.findings import findings_of
+lazy from gtm.control.writes.site_rules import check_site_rules
 lazy from gtm.model.document import GlobalService
 lazy from gtm.policy.analysis.rules import RULES
 lazy from gtm.policy.closed_access.endpoint_policies import unevaluated_selectors
 lazy from gtm.policy.closed_access.report import as_finding, closed_access
 lazy from gtm.policy.load import LoadedManifest, load_manifest_text
+lazy from gtm.policy.translate.document_set import build_document_set
 
 if TYPE_CHECKING:
     from gtm.api.client import ApiClient
@@ -142,6 +145,9 @@ def _analyze_offline(text: str) -> _Analysis:
     # Files without a service are only part of a fleet, so their destinations are defined elsewhere.
     if any(isinstance(document, GlobalService) for document in loaded.documents):
         findings = with_dead_ends_as_errors(findings)
+    # The same holds for the sites of files that define none.
+    if build_document_set(loaded.documents).all_clusters:
+        findings = sort_by_severity(with_errors(findings, check_site_rules((), loaded.documents)))
     return _Analysis(
         len(loaded.documents), describe_rules(RULES), [loaded.locate(finding) for finding in findings]
     )

@@ -60,8 +60,8 @@ def test_a_policy_that_fits_is_fine() -> None:
 
 def test_a_policy_names_what_there_is() -> None:
     assert under(forbidden_clusters=("eu-2",), forbidden_regions=("asia",)) == {
-        "spec.routing.policy.forbiddenClusters[0]: there is no Cluster named eu-2",
-        "spec.routing.policy.forbiddenRegions[0]: no cluster or client is in region asia",
+        "spec.routing.policy.forbiddenClusters[0]: no site is named eu-2, so this entry forbids nothing",
+        "spec.routing.policy.forbiddenRegions[0]: no site is in region asia, so this entry forbids nothing",
     }
 
 
