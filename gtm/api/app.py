@@ -11,6 +11,7 @@ from prometheus_client import CollectorRegistry, generate_latest
 
 from gtm.api.auth.middleware import Authenticator
 from gtm.api.dashboard.pages import add_pages
+from gtm.api.handlers.agent_access import AgentAccessReads
 from gtm.api.handlers.analyze import AnalyzeHandler
 from gtm.api.handlers.backup import Backups, Restores
 from gtm.api.handlers.changes import ChangeHandlers
@@ -104,6 +105,7 @@ def api_application(
         PublicationReads(publisher),
         PublicationChanges(manager, publisher),
         FederationReads(federator, manager),
+        AgentAccessReads(manager),
         FederationChanges(manager, federator),
         RemovedClusters(manager),
         GatewayLogLevelHandlers(manager),

@@ -12,6 +12,7 @@ from aiohttp import web
 from gtm.api.auth.middleware import show_session
 from gtm.api.bulk import MAX_BACKUP_BYTES
 from gtm.api.handlers import analyze, backup, changes, drills, fleet, publications, rollback, switchover
+from gtm.api.handlers.agent_access import AgentAccessReads, MismatchedAccess
 from gtm.api.handlers.changes import ChangeHandlers, ReasonedRequest
 from gtm.api.handlers.client_map import ClientLocation, ClientMapReads
 from gtm.api.handlers.doctor import Doctor, RiskSelection
@@ -200,6 +201,7 @@ ROUTES: tuple[ApiRoute, ...] = (
     ApiRoute("GET", "federations", FederationReads.federations, VIEWER, list[rows.TrustRow]),
     ApiRoute("POST", "federations/{name}/refresh", FederationChanges.refresh, OPERATOR, rows.TrustRow),
     ApiRoute("POST", "revocations", FederationChanges.revoke, OPERATOR, RevocationPlan, RevocationRequest),
+    ApiRoute("GET", "agent-access", AgentAccessReads.mismatched, VIEWER, MismatchedAccess),
     ApiRoute("GET", "bundles/{trust_domain}", FederationReads.bundle, VIEWER, out.TrustBundle),
 
     ApiRoute("GET", _LOG, GatewayLogLevelHandlers.show, VIEWER, GatewayLogLevels),

@@ -207,12 +207,19 @@ def _break_glass_client(identity_dir: Path | None) -> ApiClient:
             ]
         )
     is_plaintext = text.startswith("http://")
-    endpoints = [dial_address("GTM_ETCD", entry.strip()) for entry in text.removeprefix("http://").split(",")]
+    endpoints = etcd_endpoints_from_environment()
     if is_plaintext and not all(endpoint.is_loopback for endpoint in endpoints):
         raise ConfigError(
             ["GTM_ETCD: http:// is allowed only for an etcd on this machine; remote members require TLS"]
         )
     return BreakGlassClient(endpoints, directory, plaintext=is_plaintext)
+
+
+def etcd_endpoints_from_environment() -> list[DialAddress]:
+    """Return the endpoints in GTM_ETCD, if it is set. Raises ConfigError."""
+    text = os.environ.get("GTM_ETCD", "")
+    entries = text.removeprefix("http://").split(",") if text else []
+    return [dial_address("GTM_ETCD", entry.strip()) for entry in entries]
 
 
 def resolve_identity_dir(identity_dir: Path | None) -> Path | None:

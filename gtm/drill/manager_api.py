@@ -30,6 +30,7 @@ SharesBySource = Mapping[str, Mapping[str, int]]
 
 _CLUSTER_PROCESSES = {"gateway", "backend", "agent"}
 _HARMLESS_KINDS = {
+    "agent-not-revoked",
     "change-undone",
     "deletion-blocked",
     "deletion-held",

@@ -10,6 +10,7 @@ from gtm.policy.closed_access.record import INCIDENT_KIND
 
 _UNRELATED_KINDS = frozenset(
     {
+        "agent-not-revoked",
         "deletion-blocked",
         "deletion-held",
         "etcd-member-orphaned",

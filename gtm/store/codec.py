@@ -15,6 +15,7 @@ from ipaddress import ip_address
 import msgspec
 import pydantic
 
+from gtm.model.agent_access import AgentAccess
 from gtm.model.calendar import Calendar
 from gtm.model.change_samples import SHARED_HOSTS, ChangeSample
 from gtm.model.document import KINDS, Document
@@ -85,6 +86,7 @@ StoreRecord = (
     | ServiceLedger
     | HostOwner
     | Revocations
+    | AgentAccess
     | RolloutRecord
     | ActiveRecord
     | RecoveryRun
@@ -124,6 +126,7 @@ class StoreKeyKind(StrEnum):
     HOOKS = "hooks"
     TRUST = "trust"
     REVOCATIONS = "revocations"
+    AGENT_ACCESS = "agent-access"
     CLOCK = "clock"
     CALENDAR = "calendar"
     EPOCH = "epoch"
@@ -165,6 +168,7 @@ _RULES: tuple[tuple[str, StoreKeyKind, type | None], ...] = (
     ("clusters/*/hooks", StoreKeyKind.HOOKS, HookInventory),
     ("trust/*", StoreKeyKind.TRUST, None),
     ("revocations/*", StoreKeyKind.REVOCATIONS, Revocations),
+    ("agent-access/*", StoreKeyKind.AGENT_ACCESS, AgentAccess),
     ("clock", StoreKeyKind.CLOCK, float),
     ("ledger/_/clock/calendar", StoreKeyKind.CALENDAR, Calendar),
     ("epoch", StoreKeyKind.EPOCH, Epoch),

@@ -314,6 +314,15 @@ def revocations(name: str) -> str:
     return f"revocations/{name}"
 
 
+def agent_access(cluster: str) -> str:
+    """Whether the agent of a [deleted cluster](docs/operations/security.md#delete-a-cluster) can use etcd.
+
+    Writer: API, `gtm bootstrap`
+    Lifetime: Until `gtm fleet apply` has removed the cluster
+    """
+    return f"agent-access/{cluster}"
+
+
 def audit(record_id: str) -> str:
     """An audit record: who changed what, and why.
 

@@ -29,6 +29,7 @@ _ENTRIES_PER_PART = 500
 _FIELDS_BY_SECTION = {
     "optional": ("recovery_runs", "readiness", "hook_inventories"),
     "host_owner": ("host_owners", "revocations"),
+    "agent_access": ("agent_access",),
 }
 """The kinds of record that an earlier release would report as unreadable after a rollback. Each release that
 adds a kind needs a new section of the file, because earlier releases ignore only unknown sections."""
@@ -62,6 +63,8 @@ class _StateFileBody(msgspec.Struct, frozen=True, kw_only=True):
     host_owner_records: dict[StoreKey, EncodedRecordText] = {}
     """The host owners, and the revocations, which the same release added."""
     host_owner_revisions: dict[StoreKey, StoreRevision] = {}
+    agent_access_records: dict[StoreKey, EncodedRecordText] = {}
+    agent_access_revisions: dict[StoreKey, StoreRevision] = {}
 
 
 def dump_world(world: World) -> bytes:
@@ -185,7 +188,8 @@ def load_world(data: bytes) -> World:
         raise RecordError(f"saved state: {error}") from error
     records_by_key: dict[str, StoreRecord] = {}
     rejected = dict(saved.rejected)
-    for key, text in (saved.records | saved.optional_records | saved.host_owner_records).items():
+    sections = saved.optional_records | saved.host_owner_records | saved.agent_access_records
+    for key, text in (saved.records | sections).items():
         try:
             records_by_key[key] = codec.decode(key, text.encode())
         except RecordError as error:
@@ -197,7 +201,12 @@ def load_world(data: bytes) -> World:
         rivals=saved.rivals,
         clock=saved.clock,
         calendar=saved.calendar,
-        revisions=Map(saved.revisions | saved.optional_revisions | saved.host_owner_revisions),
+        revisions=Map(
+            saved.revisions
+            | saved.optional_revisions
+            | saved.host_owner_revisions
+            | saved.agent_access_revisions
+        ),
         rejected=Map(rejected),
         held=Map(saved.held),
         created=Map(_by_document(saved.created)),
@@ -232,6 +241,7 @@ def records_of(world: World) -> Iterator[tuple[str, StoreRecord]]:
     yield from ((hook_keys.inventory(name), record) for name, record in world.hook_inventories.items())
     yield from ((keys.trust(domain), text) for domain, text in world.trust.items())
     yield from ((keys.revocations(name), record) for name, record in world.revocations.items())
+    yield from ((keys.agent_access(name), record) for name, record in world.agent_access.items())
     for service, reports in world.services.items():
         yield from ((keys.service_report(cluster, service), report) for cluster, report in reports.items())
     for service, shards in world.endpoints.items():

@@ -37,11 +37,18 @@ _FIELDS: dict[StoreKeyKind, str] = {
     StoreKeyKind.HOOKS: "hook_inventories",
     StoreKeyKind.TRUST: "trust",
     StoreKeyKind.REVOCATIONS: "revocations",
+    StoreKeyKind.AGENT_ACCESS: "agent_access",
 }
 """The `World` field that holds each kind of record. Other kinds are not stored in a map."""
 
 _NEVER_PENDING = frozenset(
-    {StoreKeyKind.HEARTBEAT, StoreKeyKind.SIGNALS, StoreKeyKind.READINESS, StoreKeyKind.HOOKS}
+    {
+        StoreKeyKind.HEARTBEAT,
+        StoreKeyKind.SIGNALS,
+        StoreKeyKind.READINESS,
+        StoreKeyKind.HOOKS,
+        StoreKeyKind.AGENT_ACCESS,
+    }
 )
 """The absence of these records moves no traffic."""
 

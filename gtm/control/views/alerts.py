@@ -24,6 +24,7 @@ from gtm.control.views.outage import outage_checks_of, quorum_facts_of
 from gtm.control.views.readiness import readiness_metrics
 from gtm.control.views.recent_changes import recent_changes_of
 from gtm.control.views.sampling import MAX_PAUSE_S, PAUSE_FACTOR, is_small_state
+from gtm.control.writes.agent_access import endpoints_with_users
 from gtm.incidents.compute import compute_activity, compute_incidents
 from gtm.incidents.dns import remember_removed_hosts, remember_unexported_hosts
 from gtm.incidents.facts import LocalProcessHealth
@@ -133,6 +134,7 @@ class IncidentTracker:
             has_loaded_state=manager.ready,
             etcd_shortage=etcd_shortage(database),
             is_etcd_auth_disabled=bool(database and database.auth_disabled),
+            etcd_endpoint=next(iter(endpoints_with_users(manager.store)), ""),
             outage_checks=outage_checks_of(manager),
             errors=manager.faults(),
             forecast_alerts=forecaster.alerts if forecaster else (),

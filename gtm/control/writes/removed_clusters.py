@@ -4,6 +4,7 @@
 from collections.abc import Iterator
 
 from gtm.control.writes.transactions import Actor, commit, overrides_guard, require_unlocked
+from gtm.model.agent_access import AccessState
 from gtm.model.errors import GuardRefused
 from gtm.model.ids import DocumentKey
 from gtm.model.sync_record import recorded_copies
@@ -59,6 +60,8 @@ async def forget_cluster(store: Store, world: World, cluster: str, actor: Actor)
     if DocumentKey("Witness", "", cluster) not in world.documents:
         prefixes.append(f"witnesses/{cluster}/")
         records.append(Delete(keys.cluster_ledger(cluster)))
+    if (access := world.agent_access.get(cluster)) and access.state is not AccessState.GRANTED:
+        records.append(Delete(keys.agent_access(cluster)))
     details = {"subject": f"Cluster/{cluster}"}
     await commit(store, world, [Compare(key, 0)], records, actor, "forget-cluster", details)
     await store.commit([Compare(key, 0)], [DeletePrefix(prefix) for prefix in prefixes])

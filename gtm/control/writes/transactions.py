@@ -17,6 +17,7 @@ from gtm.control.writes.active_records import (
     check_single_active_deletions,
     plan_active_records,
 )
+from gtm.control.writes.agent_access import record_granted_access
 from gtm.control.writes.bulk import PreCommitConflictCheck, audited_names, write_bulk
 from gtm.control.writes.change_records import content_digest, describe_reach
 from gtm.control.writes.check_secrets import check_secret_owners
@@ -302,6 +303,7 @@ async def write_documents(
         describe_reach, world, documents_to_write, keys_to_delete, actor.previewed
     )
     details |= audit_details or {}
+    await record_granted_access(store, world, set(deleted_keys))
     guard_compares, guard_puts = extra_compares_and_puts
     absent = [Compare(put.key, 0) for put in create_only_puts]
     other_compares = [*absent, *guard_compares, *active.compares(world)]
@@ -477,6 +479,7 @@ async def confirm_deletions(store: Store, world: World, actor: Actor) -> int:
     count = fleet_pending_deletions(world).count
     if not count:
         raise ConfigError(["no deletion is pending; see `gtm status`"])
+    await record_granted_access(store, world, world.held)
     await accept_deletions(store, world, world.position.revision, actor, count)
     return count
 

@@ -232,6 +232,7 @@ _CONTENT_FIELDS = (
     "hook_inventories",
     "trust",
     "revocations",
+    "agent_access",
     "rejected",
     "held",
 )

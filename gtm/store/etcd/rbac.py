@@ -2,7 +2,7 @@
 """Creates the etcd users and roles that control access to gtm's key prefix.
 
 Users authenticate only by the common name of their client certificate (etcd's `--client-cert-auth`). This
-module does not change gtm's keys, other users or passwords.
+module does not change other users or passwords. Of gtm's keys, it updates only the `agent-access` records.
 """
 
 from collections.abc import Awaitable, Callable, Iterable
@@ -16,10 +16,12 @@ import structlog
 from etcd3.etcdrpc import auth_pb2, rpc_pb2, rpc_pb2_grpc
 from google.protobuf.message import Message
 
+from gtm.model.agent_access import AccessState, AgentAccess
 from gtm.model.agent_user import AgentUser
 from gtm.model.errors import ConfigError, StoreUnavailable
+from gtm.model.ids import DocumentKey
 from gtm.runtime.retry import Backoff
-from gtm.store import keys
+from gtm.store import codec, keys
 
 log = structlog.get_logger()
 
@@ -54,6 +56,7 @@ class BootstrapResult:
     """One message per change; empty if etcd was already up to date."""
 
     change_messages: tuple[str, ...]
+    warning: str = ""
 
 
 def agent_user(cluster: str) -> str:
@@ -122,6 +125,8 @@ async def bootstrap_etcd(
         await auth.call("RoleAdd", name=ROOT, tolerated_error="already exists")
         changes.append("role root added")
     changes += await _reconcile_user(auth, ROOT, existing_users)
+    for agent in agents:
+        await _AccessRecord(channel, prefix, agent.cluster).mark_granted()
     for name, grants in roles.items():
         changes += await _reconcile_role(auth, name, grants, name in existing_roles)
         changes += await _reconcile_user(auth, name, existing_users)
@@ -157,14 +162,75 @@ async def remove_agent(channel: grpc.aio.Channel, cluster: str, next_generation:
     """
     auth = _AuthClient(channel)
     roles = set((await auth.call("RoleList")).roles)
-    users = _users_of(cluster, roles.union((await auth.call("UserList")).users))
+    user_names = set((await auth.call("UserList")).users)
+    users = _users_of(cluster, roles | user_names)
     latest = max([AgentUser(cluster, next_generation), *users])
     changes = []
     if latest.generation and latest.name not in roles:
         await auth.call("RoleAdd", name=latest.name, tolerated_error="already exists")
         changes.append(f"role {latest.name} added")
     changes += await _delete_users(auth, users, kept_role=latest.name if latest.generation else "")
+    if not await auth.is_enabled():
+        return BootstrapResult(tuple(changes), "etcd's authentication is off, so the agent keeps its access")
+    record = _AccessRecord(channel, await _installed_prefix(auth, roles), cluster)
+    if next_generation:
+        await record.mark_revoked()
+    else:
+        await record.mark_ended(had_user=any(user.name in user_names for user in users))
     return BootstrapResult(tuple(changes))
+
+
+async def add_agent(channel: grpc.aio.Channel, cluster: str) -> BootstrapResult:
+    """Create the latest generation of an agent's user and role. Unlike `bootstrap_etcd`, change no other."""
+    auth = _AuthClient(channel)
+    roles = set((await auth.call("RoleList")).roles)
+    if MANAGER not in roles:
+        raise ConfigError(["etcd has none of gtm's roles yet; run `gtm bootstrap etcd` instead"])
+    listed = AgentUser.parse(cluster)
+    agent = max([listed, *_users_of(listed.cluster, roles)])
+    prefix = await _installed_prefix(auth, roles)
+    await _AccessRecord(channel, prefix, agent.cluster).mark_granted()
+    grants = desired_roles(prefix, [str(agent)], ())[agent.name]
+    changes = await _reconcile_role(auth, agent.name, grants, agent.name in roles)
+    changes += await _reconcile_user(auth, agent.name, set((await auth.call("UserList")).users))
+    return BootstrapResult(tuple(changes))
+
+
+async def _installed_prefix(auth: _AuthClient, roles: set[str]) -> str:
+    """Return the prefix of gtm's keys, which is all that the managers' role grants."""
+    grants = (await auth.call("RoleGet", role=MANAGER)).perm if MANAGER in roles else ()
+    return next((grant.key.decode() for grant in grants), keys.DEFAULT_PREFIX)
+
+
+class _AccessRecord:
+    """A cluster's `agent-access` record. Only a deletion of the Cluster creates one."""
+
+    def __init__(self, channel: grpc.aio.Channel, prefix: str, cluster: str) -> None:
+        self._kv = rpc_pb2_grpc.KVStub(channel)
+        root = prefix.rstrip("/") + "/"
+        self._key = (root + keys.agent_access(cluster)).encode()
+        self._cluster_key = (root + keys.document(DocumentKey("Cluster", "", cluster))).encode()
+
+    async def mark_granted(self) -> None:
+        await self._replace(AccessState.GRANTED, AccessState.SUSPENDED, AccessState.REVOKED)
+
+    async def mark_revoked(self) -> None:
+        await self._replace(AccessState.REVOKED, AccessState.GRANTED, AccessState.SUSPENDED)
+
+    async def mark_ended(self, *, had_user: bool) -> None:
+        """Only access that lasted until the Cluster's deletion may come back with a rollback."""
+        is_due_to_deletion = had_user and await self._read(self._cluster_key) is None
+        state = AccessState.SUSPENDED if is_due_to_deletion else AccessState.REVOKED
+        await self._replace(state, AccessState.GRANTED)
+
+    async def _replace(self, state: AccessState, *old_states: AccessState) -> None:
+        if await self._read(self._key) in [codec.encode(AgentAccess(state=old)) for old in old_states]:
+            value = codec.encode(AgentAccess(state=state))
+            await _call_etcd_with_retries(self._kv.Put, rpc_pb2.PutRequest(key=self._key, value=value))
+
+    async def _read(self, key: bytes) -> bytes | None:
+        response = await _call_etcd_with_retries(self._kv.Range, rpc_pb2.RangeRequest(key=key))
+        return next((entry.value for entry in response.kvs), None)
 
 
 def _users_of(cluster: str, names: Iterable[str]) -> list[AgentUser]:

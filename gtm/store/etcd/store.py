@@ -64,6 +64,13 @@ class EtcdStore:
         """The connections, for requests that only etcd has (gtm.store.etcd.compaction)."""
         return self._pool
 
+    @property
+    def endpoints_with_users(self) -> Sequence[str]:
+        """The endpoints, if client certificates name etcd's users, as `gtm bootstrap` sets them up."""
+        options = self._pool.options
+        has_users = options.tls and options.tls.certificate and not options.username
+        return list(map(str, options.endpoints)) if has_users else []
+
     async def list(
         self,
         prefix: str = "",

@@ -40,6 +40,8 @@ NEED_HOOKS = {"active-is-standby", "two-primaries"}
 """Their commands need agents that run hooks, so test_recovery_operators.py runs them."""
 NEED_PEERS = {"name-servers-differ"}
 """Its command needs two `gtm up` nodes, so drills/test_peer_commands.py runs it."""
+NEED_ETCD_USERS = {"agent-not-revoked", "agent-revoked"}
+"""Their commands need etcd's authentication, so identity/test_deleted_clusters.py runs them."""
 NEED_UNDO = {"change-undone", "undo-failed"}
 """Their commands need a change that the managers watch, so test_undo.py runs them."""
 TESTED_ELSEWHERE = {
@@ -95,7 +97,8 @@ def literals(tree):
 
 def test_every_kind_that_suggests_a_command_has_a_case():
     kinds = set(kinds_with_commands()) - WITHOUT_COMMAND
-    assert kinds - TESTED_ELSEWHERE - NEED_HOOKS - NEED_PEERS - NEED_UNDO == {case.kind for case in CASES}
+    kinds -= TESTED_ELSEWHERE | NEED_HOOKS | NEED_PEERS | NEED_UNDO | NEED_ETCD_USERS
+    assert kinds == {case.kind for case in CASES}
 
 
 @pytest.fixture(scope="module")

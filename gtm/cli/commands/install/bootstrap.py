@@ -1,19 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`gtm bootstrap etcd|remove-agent`: manage users and roles in etcd."""
+"""`gtm bootstrap etcd|add-agent|remove-agent`: manage users and roles in etcd."""
 
 from pathlib import Path
 from typing import Annotated
 
-import grpc
 import typer
 
-from gtm.cli.output import command, dial_address, duration_s, emit, invalid_value
-from gtm.identity.ca_file import read_ca_file
-from gtm.identity.sources.expiry import require_valid_etcd
-from gtm.identity.sources.svid_files import IdentityFiles
+from gtm.cli.etcd_root import root_channel
+from gtm.cli.output import command, duration_s, emit, print_stderr
 from gtm.runtime.telemetry.log import configure_logging
-from gtm.store.etcd.channel import EtcdChannel
-from gtm.store.etcd.rbac import bootstrap_etcd, remove_agent
+from gtm.store.etcd.rbac import BootstrapResult, add_agent, bootstrap_etcd, remove_agent
 from gtm.store.keys import DEFAULT_PREFIX
 
 app = typer.Typer(no_args_is_help=True)
@@ -21,25 +17,39 @@ EtcdEndpointOption = Annotated[str, typer.Option("--endpoint", metavar="HOST:POR
 EtcdRootIdentityOption = Annotated[
     Path, typer.Option("--identity", metavar="DIR", help="The root identity's directory.")
 ]
+_ClusterArgument = Annotated[str, typer.Argument(metavar="CLUSTER", help="The agent's cluster.")]
 _EtcdCaOption = Annotated[
     Path | None,
     typer.Option("--etcd-ca", metavar="FILE", help="The CA of etcd's certificate, if not the identity's CA."),
 ]
 
 
-async def _connect_etcd(endpoint: str, identity_dir: Path, etcd_ca: Path | None) -> EtcdChannel:
-    address = dial_address("--endpoint", endpoint)
-    identity = IdentityFiles(identity_dir).load()
-    with invalid_value("--etcd-ca"):
-        roots = read_ca_file(etcd_ca) if etcd_ca else identity.bundle_pem
-    await require_valid_etcd([address], identity.svid_path, identity.key_path)
-    return EtcdChannel(address, grpc.ssl_channel_credentials(roots, identity.key_pem, identity.chain_pem))
+def _show(result: BootstrapResult) -> None:
+    emit("".join(f"{change}\n" for change in result.change_messages or ("nothing to change",)))
+    if result.warning:
+        print_stderr(f"warning: {result.warning}")
+
+
+@app.command("add-agent")
+@command
+async def add(
+    cluster: _ClusterArgument,
+    endpoint: EtcdEndpointOption,
+    identity: EtcdRootIdentityOption,
+    etcd_ca: _EtcdCaOption = None,
+) -> None:
+    """Create one agent's etcd user and role, which restores the access that `remove-agent` revoked.
+
+    Example: gtm bootstrap add-agent eu --endpoint etcd-1:2379 --identity root/
+    """
+    async with root_channel(endpoint, identity, etcd_ca) as channel:
+        _show(await add_agent(channel, cluster))
 
 
 @app.command("remove-agent")
 @command
 async def remove(
-    cluster: Annotated[str, typer.Argument(metavar="CLUSTER", help="The agent's cluster.")],
+    cluster: _ClusterArgument,
     endpoint: EtcdEndpointOption,
     identity: EtcdRootIdentityOption,
     etcd_ca: _EtcdCaOption = None,
@@ -58,12 +68,8 @@ async def remove(
 
     Example: gtm bootstrap remove-agent eu --endpoint etcd-1:2379 --identity root/
     """
-    connection = await _connect_etcd(endpoint, identity, etcd_ca)
-    try:
-        result = await remove_agent(connection.channel, cluster, next_generation)
-    finally:
-        await connection.channel.close()
-    emit("".join(f"{change}\n" for change in result.change_messages or ("nothing to change",)))
+    async with root_channel(endpoint, identity, etcd_ca) as channel:
+        _show(await remove_agent(channel, cluster, next_generation))
 
 
 @app.command()
@@ -92,11 +98,9 @@ async def etcd(
     """
     timeout_s = duration_s("--wait", wait)
     configure_logging("warning")  # each change is also logged, at level info
-    connection = await _connect_etcd(endpoint, identity, etcd_ca)
-    try:
-        result = await bootstrap_etcd(
-            connection.channel, prefix, cluster or (), dns_nodes=dns_node or (), timeout_s=timeout_s
+    async with root_channel(endpoint, identity, etcd_ca) as channel:
+        _show(
+            await bootstrap_etcd(
+                channel, prefix, cluster or (), dns_nodes=dns_node or (), timeout_s=timeout_s
+            )
         )
-    finally:
-        await connection.channel.close()
-    emit("".join(f"{change}\n" for change in result.change_messages or ("nothing to change",)))

@@ -12,6 +12,7 @@ from rich.console import Console
 
 from gtm.api.bulk import MAX_BACKUP_BYTES
 from gtm.api.client import ApiClient
+from gtm.cli.commands.resources._agent_access import cluster_names, update_agent_access
 from gtm.cli.commands.resources.documents import (
     APPLY_TIMEOUT_S,
     DryRunOption,
@@ -100,8 +101,14 @@ async def rollback(
         output,
         lambda console: _print_restored_changes(response, known_findings, console, dry_run=dry_run),
     )
+    await _update_agent_access(access, response)
     if dry_run and response["refused"]:
         raise typer.Exit(EXIT_REFUSED)
+
+
+async def _update_agent_access(access: ApiAccess, response: Row) -> None:
+    changes = response["changes"] if response["written"] else ()
+    await update_agent_access(access, cluster_names(changes, "removed "), cluster_names(changes, "added "))
 
 
 async def _latest_undoable(client: ApiClient) -> list[Row]:
@@ -230,5 +237,6 @@ async def restore(
         output,
         lambda console: _print_restored_changes(response, known_findings, console, dry_run=not yes),
     )
+    await _update_agent_access(access, response)
     if not yes and response["changes"]:
         raise typer.Exit(EXIT_FAILED)

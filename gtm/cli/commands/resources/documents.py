@@ -14,6 +14,7 @@ from rich.text import Text
 
 from gtm.api.bulk import PERCENT, raise_late_error
 from gtm.api.client import REQUEST_TIMEOUT_S, ApiClient, ApiUnreachable, ResponseLost
+from gtm.cli.commands.resources._agent_access import cluster_names, existing_clusters, update_agent_access
 from gtm.cli.commands.resources._undo_wait import (
     IntendedOption,
     UndoOption,
@@ -459,6 +460,8 @@ async def delete(
     """Delete resources. A mass deletion is rejected (exit code 3) unless you pass --force.
 
     Warnings name the services and hosts that the deletion breaks, and do not change the exit code.
+    With etcd's root identity, deleting a Cluster also revokes its agent's access to etcd. With another
+    identity, a warning names the command that does.
 
     Examples:
 
@@ -492,6 +495,7 @@ async def delete(
             console.print(f"deleted: {', '.join(response['deleted'])}")
 
     await show_change(access, response, output, print_table)
+    await update_agent_access(access, cluster_names(response["deleted"]))
     if dry_run and response["refused"]:
         raise typer.Exit(EXIT_REFUSED)
 
@@ -507,5 +511,7 @@ async def confirm(
     Example: gtm confirm --reason "cluster ap was retired"
     """
     async with access.connect() as client:
+        clusters = await existing_clusters(client)
         response = await client.post("confirm", {"reason": reason})
     show_line(response, output, f"{response['confirmed']} deletions accepted")
+    await update_agent_access(access, clusters)
