@@ -4,9 +4,11 @@
 import pytest
 import yaml
 
+from gtm.policy.closed_access.site_rules import FUTURE_SITES_ANNOTATION
+from tests.support.closed_access import annotated
 from tests.support.standalone import Standalone
 from tests.support.waiting import until, until_answered
-from tests.unit.control.writes.test_site_rules import web, zone
+from tests.unit.control.writes.test_site_rules import CLIENTS, SECONDARIES, cluster, web, zone
 from tests.upgrade.release import PREVIOUS, old_release
 
 pytestmark = pytest.mark.integration
@@ -49,3 +51,33 @@ async def test_an_unchanged_file_survives_the_upgrade_and_a_new_typo_is_rejected
         up.file.write_text(file_forbidding("nyk"))
         await until(lambda: "file_rejected" in up.log.read_text())
         assert await up.answer(HOST) == [FRA]
+
+
+async def test_the_upgrade_check_names_each_gap_with_a_fix_that_the_previous_release_accepts(tmp_path):
+    service = web(forbiddenClusters=["sin"], residency={"eu": ["eu"]})
+    service["spec"]["targets"] = [{"cluster": "fra", "address": FRA}, {"cluster": "nyc", "address": NYC}]
+    up = Standalone(tmp_path)
+    up.environment = old_release(PREVIOUS).environment
+    up.file.write_text(yaml.safe_dump_all([CLIENTS, cluster("fra"), zone(transfer=SECONDARIES), service]))
+    fixed = [
+        CLIENTS,
+        cluster("fra"),
+        cluster("nyc"),
+        zone(transfer=SECONDARIES | {"clientLocality": "eu"}),
+        annotated(service, {FUTURE_SITES_ANNOTATION: "sin"}),
+    ]
+
+    async def fixes():
+        findings = (await up.gtm("analyze", "--live", "-o", "json")).json()
+        return [each["hint"] for each in findings if each["severity"] == "error"]
+
+    async def is_fixed():
+        return not await fixes()
+
+    async with up.running():
+        hints = "\n".join(await fixes())
+        assert f"{FUTURE_SITES_ANNOTATION}: sin" in hints
+        assert "add a Cluster resource named nyc" in hints
+        assert "set clientLocality to eu" in hints
+        up.file.write_text(yaml.safe_dump_all(fixed))
+        await until_answered(is_fixed, pause_s=1)
