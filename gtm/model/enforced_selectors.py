@@ -9,6 +9,9 @@ import msgspec
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
 from gtm.model.endpoint_labels import Label
 
+ALL_SELECTORS = (-1,)
+"""An agent of the service reports no labels, so no later assignment would enforce more."""
+
 
 class Selector(msgspec.Struct, frozen=True, order=True, array_like=True):
     """The endpoints that a policy selects by their labels, or names by their port."""
@@ -20,9 +23,8 @@ class Selector(msgspec.Struct, frozen=True, order=True, array_like=True):
 
 class EnforcedSelectors(msgspec.Struct, frozen=True):
     selectors: tuple[Selector, ...] = ()
-    by_service: dict[str, tuple[int, ...] | None] = {}
-    """The positions of the selectors that are in effect. None means that an agent reports no labels, so
-    that no later assignment would have more."""
+    by_service: dict[str, tuple[int, ...]] = {}
+    """The positions of the selectors that are in effect, or `ALL_SELECTORS`."""
 
 
 def port_label(port: int) -> Label:

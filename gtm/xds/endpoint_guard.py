@@ -11,7 +11,7 @@ acknowledged the assignment that guards it.
 
 from collections.abc import Collection
 
-from gtm.model.enforced_selectors import EnforcedSelectors, SelectorIndex, port_label
+from gtm.model.enforced_selectors import ALL_SELECTORS, EnforcedSelectors, SelectorIndex, port_label
 from gtm.model.ids import ServiceKey
 from gtm.xds.gateway.localize import EndpointsByService, LocalEndpoint
 from gtm.xds.resource import SIDECAR, Resource, XdsSnapshot
@@ -34,7 +34,7 @@ class _Selectors:
 
     def guard(self, service: ServiceKey, endpoint: LocalEndpoint) -> bool:
         enforced = self._by_service.get(str(service), ())
-        if enforced is None or self.resource is None:
+        if enforced == ALL_SELECTORS or self.resource is None:
             return True
         ports = {endpoint.port, *endpoint.target_by_service_port.values()}
         labels = {*endpoint.labels.items(), *map(port_label, ports)}

@@ -16,6 +16,10 @@ class ReportedService(GlobalService):
     endpoint_groups: tuple[EndpointGroup, ...]
     """The groups in all clusters, with only the labels that a policy or subset tests."""
 
+    @classmethod
+    def of(cls, service: GlobalService, groups: tuple[EndpointGroup, ...]) -> Self:
+        return cls.model_construct(service.model_fields_set, **vars(service), endpoint_groups=groups)
+
     def with_labels(self, labels: frozenset[Label]) -> Self:
         """Return the service with only the groups that may have these labels, or with all if none has."""
         groups = tuple(group for group in self.endpoint_groups if labels <= group.labels)

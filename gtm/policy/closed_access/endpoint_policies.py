@@ -115,19 +115,20 @@ def find_mixed_endpoints(resources: DocumentSet) -> Iterator[ClosedAccess]:
         if isinstance(service, ReportedService) and len(service.endpoint_groups) > 1
     ]
     policies = _restricting(resources) if services else []
-    uneven = [
-        (policy, found)
-        for policy, selected in by_target(policies).subjects_by_item(services)
-        if (found := [service for service in selected if _is_uneven(policy, service)])
-    ]
+    index = by_target(policies)
+    uneven = defaultdict[DocumentKey, list[ReportedService]](list)
+    for service in services:
+        for policy in index.of(service):
+            if _is_uneven(policy, service):
+                uneven[policy.key].append(service)
     if not uneven:
         return
     routes, rules = translate_all_routes(resources), index_rules_by_host(resources.destination_rules)
-    for policy, found in uneven:
+    for policy in policies:
         mixed = []
-        for service in found:
+        for service in uneven.get(policy.key, ()):
             subsets = {
-                each.name: each.labels for rule in rules.of(service) for each in rule.spec.subsets or ()
+                each.name: each.labels or {} for rule in rules.of(service) for each in rule.spec.subsets or ()
             }
             labels = (frozenset(subsets.get(name, {}).items()) for name in _routed_subsets(service, routes))
             if any(_is_uneven(policy, service.with_labels(each)) for each in labels):

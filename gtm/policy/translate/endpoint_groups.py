@@ -57,9 +57,13 @@ def _labels_by_cluster(reports: Reports) -> dict[ClusterName, object]:
     return {cluster: report.labels for cluster, report in reports.items()}
 
 
+def security_policies(by_kind: DocumentsByKind) -> list[SecurityPolicy]:
+    return [*by_kind.by_key(AuthorizationPolicy).values(), *by_kind.by_key(RequestAuthentication).values()]
+
+
 def read_endpoints(world: World, memo: Memo) -> FleetEndpoints:
     by_kind = DocumentsByKind(world, memo)
-    policies = [*by_kind.of(AuthorizationPolicy), *by_kind.of(RequestAuthentication)]
+    policies = security_policies(by_kind)
     if not policies:
         return FleetEndpoints()
     tested = memo.call("", _tested_labels, policies, by_kind.of(DestinationRule), list(world.clusters()))
@@ -77,7 +81,7 @@ def with_endpoints(
 
 def with_gateway_use(resources: DocumentSet, use: GatewayUse) -> DocumentSet:
     """Return the resources as the analysis sees them in a running fleet."""
-    policies = [*resources.policies, *resources.request_authentications]
+    policies: list[SecurityPolicy] = [*resources.policies, *resources.request_authentications]
     if not policies:
         return replace(resources, gateway_use=use)
     tested = _tested_labels(policies, resources.destination_rules, resources.clusters)
@@ -95,7 +99,7 @@ def _tested_labels(
     for selector in dict.fromkeys(map(endpoint_selector, policies)):
         for key, _ in selector:
             selectors_by_key.setdefault(key, []).append(selector)
-    subset_keys = (key for rule in rules for subset in rule.spec.subsets or () for key in subset.labels)
+    subset_keys = (key for rule in rules for subset in rule.spec.subsets or () for key in subset.labels or ())
     keys = dict.fromkeys((*selectors_by_key, *subset_keys), True)
     return RelevantLabels(dict.fromkeys(clusters, True), keys, selectors_by_key)
 
@@ -124,7 +128,7 @@ def _with_groups(service: GlobalService, groups: Mapping[ServiceKey, Groups]) ->
     if type(service) is not GlobalService or not service.spec.ports or service.service not in groups:
         return None
     readings = (each for group in groups[service.service] for each in _port_readings(service, group))
-    return ReportedService.model_construct(**dict(service), endpoint_groups=tuple(dict.fromkeys(readings)))
+    return ReportedService.of(service, tuple(dict.fromkeys(readings)))
 
 
 def _port_readings(service: GlobalService, group: EndpointGroup) -> Iterator[EndpointGroup]:

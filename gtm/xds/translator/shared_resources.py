@@ -11,10 +11,8 @@ from dataclasses import dataclass, field, replace
 from gtm.federation.record import strip_fetch_metadata
 from gtm.model.changes import changed_keys
 from gtm.model.document import (
-    AuthorizationPolicy,
     Cluster,
     Document,
-    RequestAuthentication,
     Routing,
     WorkloadIdentity,
 )
@@ -28,7 +26,12 @@ from gtm.model.telemetry import FleetTelemetry
 from gtm.model.world import World
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.by_kind import DocumentsByKind
-from gtm.policy.translate.endpoint_groups import FleetEndpoints, read_endpoints, with_endpoints
+from gtm.policy.translate.endpoint_groups import (
+    FleetEndpoints,
+    read_endpoints,
+    security_policies,
+    with_endpoints,
+)
 from gtm.policy.translate.enforced_selectors import enforced_selectors
 from gtm.policy.translate.telemetry import fleet_telemetry, read_providers
 from gtm.xds.endpoint_guard import build_selectors_resource
@@ -251,10 +254,11 @@ def _rebuild_catalog(
 
 
 def _enforced_selectors(world: World, endpoints: FleetEndpoints, memo: Memo) -> Resource | None:
+    if endpoints.tested is None:
+        return None
     by_kind = DocumentsByKind(world, memo)
-    policies = [*by_kind.of(AuthorizationPolicy), *by_kind.of(RequestAuthentication)]
-    services = with_endpoints(services_of(by_kind, memo), endpoints, memo, "declared") if policies else {}
-    enforced = memo.call("", enforced_selectors, list(services.values()), policies)
+    services = with_endpoints(services_of(by_kind, memo), endpoints, memo, "declared")
+    enforced = enforced_selectors(services, security_policies(by_kind), memo)
     return memo.call("", build_selectors_resource, enforced) if enforced else None
 
 

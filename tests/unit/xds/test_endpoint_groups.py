@@ -10,6 +10,7 @@ from gtm.xds.service_policies import translate_services
 from gtm.xds.snapshot import assemble_assignment, build_snapshot, prepare_translation
 from tests.support.endpoint_labels import labelled_report, operation, selecting
 from tests.support.gateway_world import Fleet, service_document
+from tests.support.tcp_identity import manifest
 
 V1, V2 = ({"app": "pay", "version": version} for version in ("v1", "v2"))
 
@@ -41,6 +42,15 @@ def test_only_a_change_of_tested_labels_rebuilds_the_catalog():
         assignment = assemble_assignment(translation, "eu", assignment)
         assert (translation.catalog is previous.catalog) is is_same
         assert assignment.snapshot.resources == build_snapshot(world, fleet.plan(), "eu").resources
+
+
+def test_a_subset_without_labels_has_the_policies_of_all_endpoints():
+    rule = manifest(
+        "networking.istio.io/v1", "DestinationRule", {"host": "pay", "subsets": [{"name": "all"}]}
+    )
+    fleet = fleet_with(labelled_report(V1, V2), selecting("v2", V2, "DENY", {}), rule)
+    (service,), _ = translate_services(fleet.world())
+    assert (service.failure, service.ports[0].security.requests_to("all").admission) == ("", NEVER)
 
 
 def test_a_label_with_too_many_values_is_omitted_and_still_selects():
