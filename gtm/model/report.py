@@ -8,6 +8,7 @@ import msgspec
 
 from gtm.model.check_failure import CheckFailure, stored_failure
 from gtm.model.endpoint_labels import EndpointLabels
+from gtm.model.envoy_release import EnvoyRelease
 from gtm.model.ids import (
     Digest,
     DocumentName,
@@ -410,5 +411,7 @@ class GatewayStatus(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=Tru
     """The egress and private TCP ports that keep closing connections from outside the private ranges."""
     wasm_can_crash: bool = False
     """Whether a replica's Envoy release can crash when it gets its first Wasm module."""
+    envoy_releases: tuple[EnvoyRelease, ...] = ()
+    """The Envoy releases that the replicas run. It is empty if the agent does not report them."""
     denied_services: dict[str, tuple[ServiceName, ...]] = {}
     """By `Denial`, up to 200 services whose calls the gateway itself keeps ending in that way."""

@@ -2,12 +2,17 @@
 """Finds the processes and gateways that are older than the minimum version, or than a feature needs. Pure."""
 
 from gtm.model.document import Witness
+from gtm.model.envoy_release import PATCHED_RELEASES, EnvoyRelease, format_release, has_access_fixes
 from gtm.model.ids import ClusterName, GatewayName, WitnessName
 from gtm.model.release import is_too_old
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
 
 WASM_FIX = "upgrade them to Envoy 1.38.2 or later"
+ACCESS_FIX = (
+    f"upgrade to Envoy {format_release(PATCHED_RELEASES[-1])} or later, "
+    f"or to the patch release {' or '.join(map(format_release, PATCHED_RELEASES[:-1]))}"
+)
 
 
 def process_versions(world: World) -> dict[WitnessName, str]:
@@ -39,6 +44,17 @@ def gateways_unsafe_for_wasm(world: World) -> list[str]:
         for name, status in world.gateways[cluster].items()
         if status.wasm_can_crash
     )
+
+
+def gateways_without_access_fixes(world: World) -> dict[EnvoyRelease, list[str]]:
+    """Return each `cluster/gateway` whose Envoy lacks a fix that access policies need, by release."""
+    gateways: dict[EnvoyRelease, list[str]] = {}
+    for cluster in sorted(world.gateways.keys() & world.clusters().keys()):
+        for name, status in sorted(world.gateways[cluster].items()):
+            for release in status.envoy_releases:
+                if not has_access_fixes(release):
+                    gateways.setdefault(release, []).append(f"{cluster}/{name}")
+    return dict(sorted(gateways.items()))
 
 
 def describe_too_old(

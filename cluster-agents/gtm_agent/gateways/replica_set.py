@@ -97,6 +97,7 @@ class GatewayReplicas:
             ejected=dict(sorted(ejected.items())),
             old_bootstrap=any(status.old_bootstrap for status in statuses),
             wasm_can_crash=any(status.wasm_can_crash for status in statuses),
+            envoy_releases=tuple(sorted({each for status in statuses for each in status.envoy_releases})),
             counts_responses=all(status.counts_responses for status in statuses if status.connected),
             logs_handshakes=all(status.logs_handshakes for status in statuses),
             backend_traffic=self._drained_traffic(),

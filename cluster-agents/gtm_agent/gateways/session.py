@@ -41,6 +41,7 @@ from gtm.xds.phased_updates.phases import (
 )
 from gtm.xds.pipeline import ReplicaPipeline
 from gtm.xds.protocol.client_status import ClientStatus
+from gtm.xds.protocol.messages import reported_releases
 from gtm.xds.resource import ASSIGNMENT, CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot
 from gtm.xds.resources.cluster.response_windows import ResponseWindows
 from gtm.xds.resources.listener.drain import has_drain_chain_prefix
@@ -358,6 +359,7 @@ class GatewaySession:
             ejected=self._ejected if self._client.connected else {},
             old_bootstrap=bool(self.extensions) and not is_supported_bootstrap(self.extensions),
             wasm_can_crash=WASM_CAN_CRASH in self.extensions,
+            envoy_releases=reported_releases(self.extensions),
             counts_responses=can_count_attempts(self.extensions),
             logs_handshakes=self._client.logs_handshakes,
             workers=self._workers,

@@ -2,6 +2,7 @@
 from collections.abc import Iterator
 
 import pytest
+from envoy.config.core.v3.base_pb2 import Node
 
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.report import SideTraffic
@@ -14,6 +15,7 @@ from gtm.xds.gateway.localize import (
 )
 from gtm.xds.gateway.overload_manager import memory_limit_marker
 from gtm.xds.protocol.client_status import ClientStatus
+from gtm.xds.protocol.messages import read_node
 from gtm.xds.protocol.subscription import XdsNack
 from gtm.xds.resource import CLUSTER, ENDPOINT, LISTENER, ROUTE, XdsSnapshot, make_snapshot
 from gtm.xds.resources.names import WASM_CAN_CRASH
@@ -179,6 +181,19 @@ async def test_the_status_has_the_lowest_memory_limit_that_a_replica_reports() -
         replicas.set_extensions(f"eu-gw.{number}", frozenset({marker}))
         replicas.record_status(f"eu-gw.{number}", ClientStatus(connected=True))
         assert replicas.status.memory_limit_mib == lowest
+
+
+async def test_a_gateway_reports_the_envoy_release_of_each_replica() -> None:
+    gateway = Stage().gateway
+    for number, patch in enumerate((3, 2, 3)):
+        version = {"major_number": 1, "minor_number": 40, "patch": patch}
+        node = Node(
+            extensions=[{"name": "envoy.filters.http.rbac"}], user_agent_build_version={"version": version}
+        )
+        gateway.set_extensions(f"eu-gw.{number}", read_node(node).extensions)
+        gateway.record_status(f"eu-gw.{number}", ClientStatus(connected=True))
+    assert gateway.status.envoy_releases == ((1, 40, 2), (1, 40, 3))
+    gateway.close()
 
 
 async def test_a_gateway_reports_that_wasm_can_crash_any_of_its_replicas() -> None:

@@ -1,7 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
 """Parses xDS discovery requests and serialises discovery responses. Pure."""
 
-from collections.abc import Mapping
+import re
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from functools import partial
 
@@ -12,6 +13,7 @@ from google.protobuf.message import DecodeError, Message
 from google.protobuf.unknown_fields import UnknownFieldSet
 from google.rpc import status_pb2
 
+from gtm.model.envoy_release import EnvoyRelease, format_release
 from gtm.model.errors import WireError
 from gtm.model.ids import Position
 from gtm.xds.protocol.subscription import ClientImplementation, ParsedXdsRequest, Variant, XdsResponse
@@ -23,6 +25,8 @@ SERVING_KEY = "gtm-serving"
 """Initial metadata key. The server sends it, with its position, when it starts to serve a stream."""
 
 _LIMITATIONS_FIXED_IN = {CONNECTS_BEFORE_HANDSHAKE: (1, 37, 0), WASM_CAN_CRASH: (1, 38, 2)}
+_RELEASE_MARKER = "gtm.envoy_release."
+"""Added to the extensions of an Envoy, followed by its release."""
 
 TTL_FEATURE = "xds.config.supports-resource-ttl"
 """The client feature that announces TTL support (xDS, "TTL")."""
@@ -91,6 +95,7 @@ def read_node(node: Node) -> NodeInfo:
     if extensions and envoy_version is not None:
         release = (*envoy_version, version.patch)
         extensions.update(name for name, fixed_in in _LIMITATIONS_FIXED_IN.items() if release < fixed_in)
+        extensions.add(_RELEASE_MARKER + format_release(release))
     return NodeInfo(
         id=node.id,
         cluster=node.cluster,
@@ -101,6 +106,13 @@ def read_node(node: Node) -> NodeInfo:
         extensions=frozenset(extensions),
         envoy_version=envoy_version,
     )
+
+
+def reported_releases(envoy_extensions: Iterable[str]) -> tuple[EnvoyRelease, ...]:
+    """Return the release that `read_node` has added to an Envoy's extensions, if any."""
+    pattern = re.escape(_RELEASE_MARKER) + r"([0-9]{1,9})\.([0-9]{1,9})\.([0-9]{1,9})"
+    matches = (re.fullmatch(pattern, name) for name in envoy_extensions if name.startswith(_RELEASE_MARKER))
+    return tuple(sorted((int(match[1]), int(match[2]), int(match[3])) for match in matches if match))
 
 
 def parse_request(message_type: type[Message], wire: bytes) -> Message:

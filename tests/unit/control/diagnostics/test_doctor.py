@@ -202,6 +202,21 @@ def test_a_plugin_on_an_envoy_that_it_can_crash(world: World) -> None:
     assert (rule, "eu/gw" in problem) == ("gateways", True)
 
 
+@pytest.mark.parametrize("release", ["1.36.13", "1.37.11", "1.38.9", "1.39.6", "1.40.2"])
+def test_an_envoy_without_the_rbac_and_path_fixes_is_named(world: World, release: str) -> None:
+    releases = (tuple(map(int, release.split("."))), (1, 40, 3))
+    status = GatewayStatus(connected=True, envoy_releases=releases)
+    ((rule, problem),) = told(world.evolve(gateways=Map(eu=Map(gw=status))))
+    assert rule == "versions"
+    assert problem.startswith(f"Envoy {release} on eu/gw ")
+
+
+def test_a_patched_envoy_is_no_risk(world: World) -> None:
+    releases = ((1, 37, 12), (1, 38, 10), (1, 38, 11), (1, 40, 3), (1, 41, 0))
+    status = GatewayStatus(connected=True, envoy_releases=releases)
+    assert told(world.evolve(gateways=Map(eu=Map(gw=status)))) == []
+
+
 def test_what_ends_soon_and_what_differs(world: World) -> None:
     late = with_beat(world, "m1", identity_until_s=NOW + 100)
     assert [rule for rule, _ in told(late)] == ["identities"]
