@@ -19,7 +19,7 @@ spec:
       serviceAccountName: payments
       initContainers:
         - name: gtm-sidecar
-          image: docker.io/envoyproxy/envoy:v1.40.0
+          image: docker.io/envoyproxy/envoy:v1.40.3
           restartPolicy: Always
           # The bootstrap refers to its other files as gtm-sidecar/NAME.
           workingDir: /etc

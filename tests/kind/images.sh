@@ -48,10 +48,10 @@ fi
     kubernetes-{node,server,client}="$kubernetes" kubernetes-kind kubernetes-helm
 cp -u kubernetes/bin/kube{-apiserver,-controller-manager,-scheduler,-proxy,adm,ctl,let} context/bin/
 cp -u kubernetes/lib/cni/{host-local,loopback,portmap,ptp} context/cni/
+[ -x context/bin/coredns ] || go build -C "$here/../kubernetes/node" -ldflags "-s -w" -o "$PWD/context/bin/coredns" ./coredns
 while read -r program package; do
     [ -x "context/bin/$program" ] || go build -C "$here/tools" -trimpath -ldflags "-s -w" -o "$PWD/context/bin/$program" "$package"
 done <<END
-coredns ./coredns
 crictl sigs.k8s.io/cri-tools/cmd/crictl
 etcd go.etcd.io/etcd/server/v3
 etcdctl go.etcd.io/etcd/etcdctl/v3
@@ -77,7 +77,7 @@ build() { docker build --quiet --file "$here/images.Dockerfile" --build-arg "PYT
 names=()
 for name in registry.k8s.io/kube-{apiserver,controller-manager,scheduler,proxy}:v$kubernetes \
     "$(kubernetes/bin/kubeadm config images list --kubernetes-version "v$kubernetes" | grep /etcd:)" \
-    quay.io/coreos/etcd:v3.6.16 envoyproxy/envoy:v1.40.0 gtm.test/{storageprovisioner,storagehelper}:1; do names+=("$name"); done
+    quay.io/coreos/etcd:v3.6.18 envoyproxy/envoy:v1.40.3 gtm.test/{storageprovisioner,storagehelper}:1; do names+=("$name"); done
 build programs "${names[@]/#/--tag=}"
 build network --tag gtm.test/kindnetd:1
 build pause --tag registry.k8s.io/pause:3.10

@@ -115,7 +115,7 @@ gateway:
   # (`hosts`), and the agent needs only the `control` identity.
   enabled: true
   # -- Upstream Envoy image. gtm is tested with Envoy 1.40.
-  image: docker.io/envoyproxy/envoy:v1.40.0
+  image: docker.io/envoyproxy/envoy:v1.40.3
   # -- Address of the gateways' load balancer. If empty, the agent watches the gateway Service for its address.
   # With `agent.services`, the address is read from the Service only when you upgrade the release.
   address: ""
@@ -231,7 +231,7 @@ resolver:
   # -- Run Service `<release>-resolver`, to which cluster DNS can forward `global` and `clusterset.local`.
   enabled: false
   # -- CoreDNS 1.12.2 or later. Its pods use the gateways' node selector and tolerations.
-  image: registry.k8s.io/coredns/coredns:v1.13.1
+  image: registry.k8s.io/coredns/coredns:v1.15.0
   replicas: 2
   resources:
     requests: {cpu: 20m, memory: 64Mi}

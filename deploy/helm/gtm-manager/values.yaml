@@ -51,7 +51,7 @@ etcd:
     members: {}
     # -- Set to `existing` to join a running etcd cluster (after `etcdctl member add`).
     state: new
-    image: quay.io/coreos/etcd:v3.6.16
+    image: quay.io/coreos/etcd:v3.6.18
     storage: 8Gi
     storageClassName: null
     # -- Secret with tls.crt, tls.key, ca.crt (DNS name `etcd.gtm.internal`). If empty, `identity.certManager` issues it.

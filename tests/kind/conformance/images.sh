@@ -12,5 +12,5 @@ istio=$(go list -C "$here/echo" -m -f '{{.Dir}}' istio.io/istio)
 install -m 644 "$istio"/tests/testdata/certs/dns/{cert-chain,key}.pem "$context"
 
 build() { docker build --build-arg "PYTHON=$python" --quiet --file "$here/images.Dockerfile" --target "$@" "$context"; }
-build echo --label gtm.test/suite=mesh --tag registry.k8s.io/gateway-api/echo-advanced:v1.5.1
+build echo --label gtm.test/suite=mesh --tag registry.k8s.io/gateway-api/conformance/echo-advanced:v0.1.0
 build network-tools --label gtm.test/suite=mcs --tag alpine/socat:1.7.4.4 --tag nicolaka/netshoot:v0.15
