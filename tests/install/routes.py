@@ -7,6 +7,7 @@ The routes with git or wheels install the last commit. Arguments select routes b
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import tempfile
@@ -36,6 +37,7 @@ def older_python(installation):
             ["bash", "-ec", commands], cwd=ROOT, env=environment, capture_output=True, text=True, check=False
         )
 
+    shutil.rmtree(installation.bin.parent)  # `venv` would keep its newer Python
     failed = run(first_try)
     assert failed.returncode, failed.stdout
     assert "gtm needs Python 3.15" in failed.stderr, failed.stderr
