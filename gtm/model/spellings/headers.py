@@ -2,7 +2,7 @@
 """Matches a request's headers, host, method and path in any reading and in every reading. Pure.
 
 Envoy may join the values of a repeated header with commas, but a server may read the first or the last. A
-WSGI or CGI server also reads `x_role` as `x-role`.
+WSGI or CGI server also reads a hyphen and an underscore in a name alike.
 
 A condition on `:path` that is passed in ignores the query.
 """
