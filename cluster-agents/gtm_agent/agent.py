@@ -16,6 +16,7 @@ from gtm.identity.sources.svid_files import Identity, IdentityFiles
 from gtm.monitor.witness.heartbeat_lease import TakenOver
 from gtm.monitor.witness.peer_lineages import PeerLineages
 from gtm.monitor.witness.registry import WitnessView
+from gtm.runtime.files.state import restrict_saved_files
 from gtm.runtime.supervision import Task, TaskSupervisor
 from gtm.runtime.telemetry.process import LoopLag, register_process_metrics
 from gtm.store.etcd.fenced_store import FencedEtcdStore
@@ -40,6 +41,7 @@ class Agent:
         self._settings = settings
         self._registry = registry
         self.supervisor = TaskSupervisor(registry)
+        restrict_saved_files(settings.state_dir)
         self._identities = AgentIdentityFiles(settings)
         self._local = AgentLocalComponents(settings, self._identities, registry)
         self._election = open_leader_election(settings, self._local.kubernetes, registry)

@@ -12,6 +12,7 @@ from pathlib import Path
 
 from gtm.manager.settings import StandaloneSettings
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.atomic import write_file
 from gtm.runtime.sockets import allow_missing_address, is_missing_address
 from gtm.settings.address import ListenAddress
 from gtm.standalone.listeners import Listeners
@@ -121,7 +122,7 @@ def _default_address(
         with suppress(ConfigError):
             if port in own_ports or _require_bindable(flag_name, address, socket_types):
                 with suppress(OSError):
-                    port_file.write_text(f"{port}\n")
+                    write_file(port_file, f"{port}\n".encode(), fsync=False)
                 return address
     raise ConfigError([f"{flag_name}: ports {first_port} to {max(ports)} are all in use; pass an address"])
 

@@ -12,6 +12,7 @@ from gtm.api.auth.tokens import PREFIX, new_token
 from gtm.dns.publish.lease import PublisherIdentity
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.encoding import read_text
+from gtm.runtime.files.state import restrict_saved_files
 
 DATABASE, TOKEN = "state.db", "token"
 _TOKEN = re.compile(rf"{PREFIX}[\w-]{{43}}", re.ASCII)
@@ -41,6 +42,7 @@ def prepare_state_dir(path: Path) -> Path:
         raise error("is not a directory; pass another --state-dir") from cause
     except OSError as cause:
         raise error(f"cannot be created: {cause.strerror}; pass another --state-dir") from cause
+    restrict_saved_files(resolved)
     return resolved
 
 

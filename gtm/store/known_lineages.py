@@ -97,7 +97,7 @@ class KnownLineages:
         if self._path is None or self._state == self._saved:
             return
         try:
-            self._path.parent.mkdir(parents=True, exist_ok=True)
+            self._path.parent.mkdir(0o700, parents=True, exist_ok=True)
             with replacing(self._path, "lineage.new") as temporary:
                 write_file(temporary, msgspec.json.encode(self._state))
             sync_to_disk(self._path.parent)

@@ -19,7 +19,7 @@ from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.world import World
 from gtm.monitor.checks.resolver import Resolver
 from gtm.monitor.witness.site_reports import REPORT_INTERVAL_S, SITE_REPORT_PATH, SentReport, is_site_record
-from gtm.runtime.files.atomic import replacing
+from gtm.runtime.files.atomic import replacing, write_file
 from gtm.runtime.waiting import until_tick_s
 from gtm_agent.settings import AgentSettings
 
@@ -67,7 +67,7 @@ class SiteNodes:
     def _save(self) -> None:
         try:
             with replacing(self._path, f"{self._path.stem}.new") as temporary:
-                temporary.write_bytes(msgspec.json.encode(self._declared))
+                write_file(temporary, msgspec.json.encode(self._declared), fsync=False)
         except OSError as error:
             _log.warning("site_nodes_not_saved", path=str(self._path), reason=str(error))
 

@@ -100,8 +100,9 @@ class HistoryFile:
     @contextmanager
     def _transaction(self, *, is_write: bool = False) -> Iterator[sqlite3.Connection]:
         with self._lock:
-            if is_write:
-                self._path.parent.mkdir(parents=True, exist_ok=True)
+            if is_write and not self._path.exists():
+                self._path.parent.mkdir(0o700, parents=True, exist_ok=True)
+                self._path.touch(0o600)  # SQLite gives its side files the same mode.
             try:
                 target = self._path if is_write or self._path.exists() else ":memory:"
                 with closing(sqlite3.connect(target)) as db, db:

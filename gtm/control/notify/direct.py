@@ -19,7 +19,7 @@ from gtm.control.notify.incident_messages import bounded, opening_message, resol
 from gtm.control.notify.message import Notification, NotificationMessage
 from gtm.control.notify.webhook import NotDelivered, WebhookClient
 from gtm.model.incident import Incident
-from gtm.runtime.files.atomic import replacing
+from gtm.runtime.files.atomic import replacing, write_file
 from gtm.runtime.retry import Backoff
 from gtm.runtime.waiting import until_tick_s
 
@@ -126,4 +126,4 @@ class DirectSender:
 
 def _replace_file(path: Path, content: bytes) -> None:
     with replacing(path, f"{path.stem}.new") as temporary:
-        temporary.write_bytes(content)
+        write_file(temporary, content, fsync=False)

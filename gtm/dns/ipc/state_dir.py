@@ -37,7 +37,7 @@ def save_table(state_dir: Path, table: AnswerTable, source_data_age_s: float = 0
     The file is backdated by `source_data_age_s`, the age of its source data, before it becomes visible.
     """
     with replacing(state_dir / TABLE_FILE, "table.next") as temporary:
-        temporary.write_bytes(table.to_bytes())
+        write_file(temporary, table.to_bytes(), fsync=False)
         if source_data_age_s > 0:
             mtime = time.time() - source_data_age_s
             os.utime(temporary, (mtime, mtime))

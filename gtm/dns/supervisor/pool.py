@@ -42,6 +42,7 @@ from gtm.dns.supervisor.worker_process import WorkerSlot, WorkerUnresponsive
 from gtm.dns.transfer.notify import Notifier
 from gtm.dns.transport.tls import ReloadingCertificate
 from gtm.model.errors import ConfigError
+from gtm.runtime.files.state import open_lock_file, restrict_saved_files
 from gtm.runtime.retry import Backoff
 from gtm.runtime.sockets import close_sockets
 from gtm.runtime.waiting import cancel_and_wait
@@ -306,7 +307,8 @@ class WorkerPool:
         The kernel releases the locks when the process exits.
         """
         self._state_dir.mkdir(parents=True, exist_ok=True, mode=0o700)
-        file = (self._state_dir / "lock").open("w")
+        restrict_saved_files(self._state_dir)
+        file = open_lock_file(self._state_dir / "lock")
         self._locks.append(file)
         try:
             fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -36,7 +36,7 @@ from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.settings import WitnessTiming
 from gtm.routing.answered_addresses import gateway_addresses
 from gtm.routing.local_plan import OverlaidFleet, ServiceLocalCheckResults, overlay_fleet, plan_with_overlay
-from gtm.runtime.files.atomic import replacing
+from gtm.runtime.files.atomic import replacing, write_file
 from gtm.runtime.waiting import until_tick_s, wait_for_event
 
 _log = structlog.get_logger()
@@ -455,6 +455,6 @@ def _save_check_results(path: Path, results: LocalCheckResults) -> None:
     """Replace the file. Losing it only delays detection after a restart, so errors are just logged."""
     try:
         with replacing(path, f"{path.stem}.new") as temporary:
-            temporary.write_bytes(msgspec.json.encode(results))
+            write_file(temporary, msgspec.json.encode(results), fsync=False)
     except OSError as error:
         _log.warning("local_checks_not_saved", path=str(path), reason=str(error))

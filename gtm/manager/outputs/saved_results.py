@@ -20,7 +20,7 @@ import msgspec
 from gtm.dns.ipc.state_dir import take_supervised_mark, uptime_s
 from gtm.model.ids import ServiceKey
 from gtm.model.vote import TargetVotes
-from gtm.runtime.files.atomic import replacing
+from gtm.runtime.files.atomic import replacing, write_file
 from gtm.runtime.files.encoding import read_text
 
 RESULTS_FILE = "last-results.json"
@@ -74,7 +74,7 @@ class SavedResults:
             by_name = {str(key): vote for key, vote in votes.items()}
             results = _Results(read_text(_BOOT_ID), by_name, table_digest)
             with replacing(self._path, f"{self._path.stem}.new") as temporary:
-                temporary.write_bytes(msgspec.json.encode(results))
+                write_file(temporary, msgspec.json.encode(results), fsync=False)
                 os.utime(temporary, (at_uptime_s, at_uptime_s))
         except OSError:
             with suppress(OSError):

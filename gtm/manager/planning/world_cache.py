@@ -18,6 +18,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from gtm.model.errors import ConfigError, RecordError
 from gtm.model.world import World
 from gtm.runtime.files.atomic import replacing, sync_to_disk, write_file
+from gtm.runtime.files.state import open_lock_file, restrict_saved_files
 from gtm.runtime.retry import Backoff
 from gtm.runtime.waiting import wait_for_event
 from gtm.store.follower import Follower
@@ -46,13 +47,14 @@ class WorldFile:
     """`<state_dir>/world`, written atomically and read once at start. A lock keeps other processes out."""
 
     def __init__(self, state_dir: Path) -> None:
-        state_dir.mkdir(parents=True, exist_ok=True)
+        state_dir.mkdir(0o700, parents=True, exist_ok=True)
+        restrict_saved_files(state_dir)
         self._path = state_dir / "world"
         self._encoder = WorldEncoder()
         self.size_bytes = 0
         """The size of the last state that was encoded."""
         self._save_lock = threading.Lock()
-        self._lock_file = (state_dir / "world.lock").open("w")
+        self._lock_file = open_lock_file(state_dir / "world.lock")
         try:
             fcntl.flock(self._lock_file, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except OSError as error:

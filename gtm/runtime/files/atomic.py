@@ -51,9 +51,10 @@ def write_file(path: Path, content: bytes, mode: int | None = None, *, fsync: bo
     """Write a file that no reader uses yet. Raises OSError.
 
     With a `mode`, the file must not exist, and it gets exactly that mode whatever the umask is.
+    Without one, only the owner can read a new file.
     """
     flags = os.O_WRONLY | os.O_CREAT | (os.O_TRUNC if mode is None else os.O_EXCL)
-    with os.fdopen(os.open(path, flags, 0o666 if mode is None else mode), "wb") as file:
+    with os.fdopen(os.open(path, flags, 0o600 if mode is None else mode), "wb") as file:
         if mode is not None:
             os.fchmod(file.fileno(), mode)
         file.write(content)
