@@ -31,6 +31,7 @@ from gtm.cli.output import (
     OutputOption,
     api_command,
     break_glass_command,
+    emit,
     is_writable_file,
     make_table,
     show,
@@ -171,8 +172,9 @@ async def backup(
 ) -> None:
     """Save resources, overrides and trust bundles to a file, as of one etcd revision.
 
-    The file is replaced atomically. It contains no secrets, private keys or issued certificates, so back up
-    the CA directory separately.
+    The file is replaced atomically. It contains any secret that is written into a resource, such as a
+    symmetric JWT key or a header's value, so only its owner can read it. It contains no file that a resource
+    names, and none of gtm's private keys or certificates, so back up those and the CA directory separately.
 
     Examples:
 
@@ -186,7 +188,7 @@ async def backup(
         snapshot = await client.get("backup")
     text = msgspec.json.format(msgspec.json.encode(snapshot), indent=1).decode() + "\n"
     if str(file) == "-":
-        sys.stdout.write(text)
+        emit(text)
         return
     replace_file(file, text.encode(), 0o600)
     sys.stderr.write(f"saved {len(snapshot['records'])} records at {snapshot['position']} to {file}\n")
