@@ -16,6 +16,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm import __version__
 from gtm.model.errors import ConfigError
+from gtm.model.syntax.printable import escape_line
 from gtm.monitor.witness.heartbeat_lease import TakenOver
 from gtm.runtime.telemetry.log import configure_daemon_logging
 from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
@@ -58,7 +59,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     options = parser.parse_args(arguments)
     if options.check:
         for warning in ignored_variable_warnings(AgentSettings, os.environ):
-            sys.stderr.write(f"warning: {warning}\n")
+            sys.stderr.write(f"warning: {escape_line(warning)}\n")
     try:
         settings = load_settings(AgentSettings, options.config, os.environ)
         if options.check:
@@ -70,7 +71,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
         agent = Agent(settings, CollectorRegistry())
     except ConfigError as error:
         for message in error.faults:
-            sys.stderr.write(f"{message}\n")
+            sys.stderr.write(f"{escape_line(message)}\n")
         return EXIT_CONFIG
     tune_interpreter_for_latency()
     with asyncio.Runner(loop_factory=uvloop.new_event_loop) as runner:

@@ -16,16 +16,15 @@ from typing import Annotated, Any, Concatenate, NoReturn
 import msgspec
 import typer
 from rich.cells import cell_len
-from rich.console import Console, ConsoleOptions, RenderResult
+from rich.console import Console, ConsoleOptions, Group, RenderResult
 from rich.segment import Segment
 from rich.table import Table
 from rich.text import Text
-lazy import yaml
 
-from gtm.cli.terminal import TextConsole, write_rendered
+from gtm.cli.terminal import TextConsole, escape_styled, write_rendered
 from gtm.lab.context import default_lab_dir, read_context
 from gtm.model.errors import ConfigError, GtmError, GuardRefused, StoreUnavailable
-from gtm.model.syntax.printable import escape_controls
+from gtm.model.syntax.printable import escape_controls, escape_line
 from gtm.settings.address import DialAddress
 from gtm.standalone.discovery import (
     StandaloneInstance,
@@ -40,6 +39,7 @@ lazy from gtm.installer.connection import FleetClient
 lazy from gtm.installer.saved_fleet import load_saved_fleet
 lazy from gtm.manager.break_glass import BreakGlassClient
 lazy from gtm.model.syntax.quantity import parse_duration
+lazy from gtm.settings.yaml_writer import dump_yaml
 
 EXIT_FAILED = 1
 EXIT_USAGE = 2
@@ -271,8 +271,8 @@ def show(value: Any, output: Output, print_table: Callable[[Console], None]) -> 
     return write_rendered(render(value, output, print_table))
 
 
-def show_line(value: object, output: Output, line: str) -> None:
-    show(value, output, lambda console: console.print(line))
+def show_line(value: object, output: Output, *lines: str) -> None:
+    show(value, output, lambda console: console.print(Group(*lines)))
 
 
 def render(value: Any, output: Output, print_table: Callable[[Console], None]) -> str:
@@ -280,9 +280,7 @@ def render(value: Any, output: Output, print_table: Callable[[Console], None]) -
         case Output.JSON:
             return escape_controls(msgspec.json.format(msgspec.json.encode(value), indent=2).decode()) + "\n"
         case Output.YAML:
-            return yaml.safe_dump(
-                msgspec.to_builtins(value), sort_keys=False, allow_unicode=True, width=_UNWRAPPED_WIDTH
-            )
+            return dump_yaml(msgspec.to_builtins(value), width=_UNWRAPPED_WIDTH)
         case Output.TABLE:
             console = make_console()
             with console.capture() as captured:
@@ -350,7 +348,7 @@ def make_grid(*rows: Sequence[Any]) -> Table:
     """Return a table without a header, in which only the last column wraps."""
     grid = Table.grid(padding=(0, 2, 0, 0))
     for row in rows:
-        grid.add_row(*row)
+        grid.add_row(*map(escape_styled, row))  # A column must be as wide as its escaped text.
     for column in grid.columns[:-1]:
         column.no_wrap = True
     if grid.columns:
@@ -365,7 +363,7 @@ def fail(exit_status: int, *lines: str) -> NoReturn:
 
 
 def print_stderr(line: str) -> None:
-    sys.stderr.write(f"gtm: {escape_controls(line)}\n")
+    sys.stderr.write(f"gtm: {escape_line(line)}\n")
 
 
 def exit_code(error: BaseException) -> int | None:

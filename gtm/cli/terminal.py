@@ -4,29 +4,39 @@
 import os
 import sys
 from collections.abc import Iterable
+from typing import Any
 
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.segment import Segment
 from rich.text import Text
 
-from gtm.model.syntax.printable import escape_controls
+from gtm.model.syntax.printable import escape_line
 
 
 class TextConsole(Console):
-    """A console that shows markup, emoji codes and control characters as they were written."""
+    """A console that shows markup, emoji codes and control characters as they were written.
+
+    Line breaks are shown as text too, so that a reason or a key cannot imitate a line. To print
+    several lines at once, pass a `rich.console.Group`.
+    """
 
     def __init__(self, *, width: int | None = None, stderr: bool = False) -> None:
         super().__init__(highlight=False, markup=False, emoji=False, width=width, stderr=stderr)
 
+    def render_str(self, text: str, **options: Any) -> Text:
+        """Rich calls this for each string, also when it measures a column."""
+        return super().render_str(escape_line(text), **options)
+
     def render(self, renderable: RenderableType, options: ConsoleOptions | None = None) -> Iterable[Segment]:
         """Rich calls this for everything that it prints, and again for each cell of a table."""
-        if isinstance(renderable, str):
-            renderable = escape_controls(renderable)
-        elif isinstance(renderable, Text):
-            escaped = escape_controls(renderable.plain)
-            if escaped != renderable.plain:
-                renderable = renderable.blank_copy(escaped)
-        return super().render(renderable, options)
+        return super().render(escape_styled(renderable), options)
+
+
+def escape_styled(renderable: RenderableType) -> RenderableType:
+    """Escape styled text. Strings are escaped when the console renders them."""
+    if isinstance(renderable, Text) and (escaped := escape_line(renderable.plain)) != renderable.plain:
+        return renderable.blank_copy(escaped)
+    return renderable
 
 
 def write_rendered(escaped_text: str) -> bool:

@@ -20,7 +20,7 @@ from gtm.cli.terminal import write_rendered
 from gtm.model.errors import GtmError
 from gtm.model.outage import ClusterChecks
 from gtm.model.syntax.humanize import humanize_duration
-from gtm.model.syntax.printable import escape_controls
+from gtm.model.syntax.printable import escape_controls, escape_line
 lazy from gtm.api.client import ApiThrottled, ApiUnreachable
 lazy from gtm.runtime.retry import Backoff
 
@@ -108,7 +108,7 @@ def _frame[Value](
         return _CLEAR + render(value, output, lambda console: print_table(value, console))
     timestamp = time.strftime("%H:%M:%S")
     return "".join(
-        f"{timestamp}  {escape_controls(line)}\n"
+        f"{timestamp}  {escape_line(line)}\n"
         for line in changed_lines(previous_line_by_item, current_line_by_item)
     )
 

@@ -10,7 +10,6 @@ from functools import partial
 from typing import Protocol
 
 import msgspec
-import yaml
 
 from gtm.api.client import ApiClient, ApiThrottled, ApiUnreachable
 from gtm.installer.addresses import FleetAddresses
@@ -39,6 +38,7 @@ from gtm.model.errors import ConfigError, GtmError, GuardRefused, StaleWrite, St
 from gtm.policy.analysis.two_sites import needs_quorum_to_fail_over
 from gtm.policy.load import load_documents
 from gtm.runtime.retry import Backoff
+from gtm.settings.yaml_writer import dump_yaml_documents
 
 _REASON = "gtm fleet apply"
 _TRANSIENT_ERRORS = (ApiUnreachable, ApiThrottled, StoreUnavailable, StaleWrite, CommandFailed)
@@ -237,7 +237,7 @@ class FleetApi:
                 stored = await client.get("documents", kind="GlobalService")
         except GtmError:
             return []
-        services, _ = load_documents(yaml.safe_dump_all(stored))
+        services, _ = load_documents(dump_yaml_documents(stored))
         return sorted(
             str(service.service)
             for service in services
@@ -290,7 +290,7 @@ async def _stored_resources(client: ApiClient) -> list[Manifest]:
 
 async def _apply_gtm_resources(client: ApiClient, resources: Sequence[Manifest]) -> None:
     if resources:
-        await client.post("documents", {"text": yaml.safe_dump_all(resources), "reason": _REASON})
+        await client.post("documents", {"text": dump_yaml_documents(resources), "reason": _REASON})
 
 
 async def _delete_gtm_resources(client: ApiClient, kind: str, names: Sequence[str]) -> None:

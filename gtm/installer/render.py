@@ -8,8 +8,6 @@ from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
 
-import yaml
-
 from gtm.installer.access import check_each, server_version
 from gtm.installer.addresses import ClusterAddresses, FleetAddresses, read_addresses
 from gtm.installer.agent_users import recorded_generations, with_generations
@@ -28,6 +26,7 @@ from gtm.installer.state import FleetRecord, list_stateful_sets, read_record
 from gtm.installer.values import manager_values, override_errors, release_values, with_initial_cluster
 from gtm.installer.volumes.manager import manager_volume_values
 from gtm.model.errors import ConfigError
+from gtm.settings.yaml_writer import dump_yaml_documents
 
 _PREPARE = "`gtm fleet apply --stop-after identities` creates the Services, and the Secrets with the keys"
 _NEVER_PRUNE: Manifest = {
@@ -78,7 +77,7 @@ async def render_fleet(fleet: FleetFile, output_dir: Path, progress: Progress) -
         progress("warning: workload-identity.yaml is not updated while a cluster is down.")
     elif bundles:
         documents["workload-identity.yaml"] = [workload_identity(fleet, bundles)]
-    _write_files(output_dir, {name: yaml.safe_dump_all(content) for name, content in documents.items()})
+    _write_files(output_dir, {name: dump_yaml_documents(content) for name, content in documents.items()})
 
     progress(
         f"Wrote {output_dir}. In each cluster, sync clusters/NAME/manifests.yaml and these Helm releases:"

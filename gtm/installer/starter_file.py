@@ -6,8 +6,6 @@ import re
 import textwrap
 from collections.abc import Mapping, Sequence
 
-import yaml
-
 from gtm.installer.access import server_version
 from gtm.installer.cluster import (
     ClusterClient,
@@ -22,6 +20,7 @@ from gtm.installer.platforms.detection import detect_platform
 from gtm.installer.releases import merge_values
 from gtm.model.errors import ConfigError
 from gtm.model.report import SUGGESTED_WORKERS
+from gtm.settings.yaml_writer import dump_yaml
 
 _CONTROL_PLANE_SIZE = 3
 _MAX_NAME_LENGTH = 40
@@ -144,4 +143,4 @@ def _format_cluster(spec: FleetCluster) -> str:
 
 
 def _to_yaml(content: object) -> str:
-    return yaml.safe_dump(content, sort_keys=False, allow_unicode=True)
+    return dump_yaml(content)

@@ -7,6 +7,7 @@ from enum import StrEnum
 from typing import TYPE_CHECKING
 
 from gtm.model.ids import RuleId
+from gtm.model.syntax.printable import escape_line
 
 if TYPE_CHECKING:
     from gtm.model.document import Document
@@ -43,7 +44,7 @@ class Finding:
         location = "".join(f"{name}: " for name in (self.document, self.path) if name)
         hint = f" ({self.hint})" if self.hint else ""
         line = f" [line {self.line}]" if self.line is not None else ""
-        return f"{self.severity}: {location}{self.message}{hint}{line}"
+        return escape_line(f"{self.severity}: {location}{self.message}{hint}{line}")
 
 
 def finding_on(

@@ -16,7 +16,6 @@ from enum import StrEnum
 from pathlib import Path
 
 import structlog
-import yaml
 from pydantic import BaseModel, ValidationError
 
 from gtm.identity.key_files import require_private
@@ -31,6 +30,7 @@ from gtm.settings.validation_errors import (
     suggest_name,
 )
 from gtm.settings.yaml_parser import Raw
+from gtm.settings.yaml_writer import dump_yaml
 
 _log = structlog.get_logger()
 
@@ -360,7 +360,7 @@ def _flatten_settings(
             if depth == len(setting_path):
                 origin = origin_by_path[setting_path]
             break
-    yaml_text = yaml.safe_dump(value, default_flow_style=True, width=10_000, allow_unicode=True).strip()
+    yaml_text = dump_yaml(value, flow_style=True, width=10_000).strip()
     return [
         ShownSetting(
             path=render_path(setting_path),

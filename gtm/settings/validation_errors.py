@@ -16,6 +16,7 @@ from pydantic import BaseModel, ValidationError
 from pydantic_core import ErrorDetails
 
 from gtm.model.document_base import HOST, HOST_OR_WILDCARD, HOST_PORT, LABEL, OBJECT, TRUST_DOMAIN
+from gtm.model.syntax.printable import escape_line
 from gtm.settings.yaml_parser import Path, Raw
 
 _MAX_NAMES_SHOWN = 12
@@ -32,7 +33,7 @@ class FieldError:
     def __str__(self) -> str:
         """Format as `dns.listen[0].port: 70000 is not in 1..65535`, with the fix in parentheses."""
         where = f"{render_path(self.field_path)}: " if self.field_path else ""
-        return f"{where}{self.reason}" + (f" ({self.fix_hint})" if self.fix_hint else "")
+        return escape_line(f"{where}{self.reason}" + (f" ({self.fix_hint})" if self.fix_hint else ""))
 
 
 def render_path(field_path: Path) -> str:

@@ -95,6 +95,12 @@ def parse_yaml_or_json(text: str) -> tuple[list[TextDocument], list[TextParseErr
     return _read_yaml(text)
 
 
+def needs_quotes(text: str) -> bool:
+    """Return whether the parser would reject `text` as an unquoted scalar, or read it as another type."""
+    patterns = (_INTEGER, _OCTAL, _HEX, _FLOAT, _ODD_INDENTATION)
+    return text in _WORDS or any(pattern.match(text) for pattern in patterns)
+
+
 def _read_json(text: str) -> tuple[list[TextDocument], list[TextParseError]] | None:
     """Parse a single JSON document. Return None if the text is not JSON; it may be flow-style YAML."""
     try:
@@ -233,6 +239,8 @@ class _AnchoredValue:
     value: Raw
     node_count: int
     character_count: int
+    height: int
+    """How many levels lie below the value, with its aliases expanded."""
     path: Path | None
     """Where its line numbers are recorded."""
 
@@ -256,6 +264,8 @@ class _YamlBuilder:
         self._expanded_size = expanded_size
         self._anchors: dict[str, _AnchoredValue] = {}
         self._line_by_path: dict[Path, int] = {}
+        self._deepest = 0
+        """The greatest depth so far within the value that is being built."""
 
     def documents(self) -> Iterator[TextDocument]:
         for event in self._events:
@@ -276,6 +286,11 @@ class _YamlBuilder:
         self._expanded_size.character_count += character_count
         if self._expanded_size.node_count > MAX_NODES:
             raise _too_many_values_error(self._line(event))
+
+    def _reach(self, depth: int, event: yaml.Event) -> None:
+        if depth > MAX_DEPTH:
+            raise _too_deep_error(self._line(event))
+        self._deepest = max(self._deepest, depth)
 
     def _count_alias(self, anchored: _AnchoredValue, event: yaml.Event) -> None:
         expanded = self._expanded_size
@@ -299,10 +314,11 @@ class _YamlBuilder:
                     "define it above; anchors end at `---`, so share them within one `kind: List`",
                     self._line(event),
                 )
+            self._reach(depth + anchored.height, event)
             self._count_alias(anchored, event)
             return anchored.value
-        if depth > MAX_DEPTH:
-            raise _too_deep_error(self._line(event))
+        deepest_outside, self._deepest = self._deepest, 0
+        self._reach(depth, event)
         nodes, characters = self._expanded_size.node_count, self._expanded_size.character_count
         self._count(1, len(event.value) if isinstance(event, yaml.ScalarEvent) else 0, event)
         if not isinstance(event, yaml.ScalarEvent | yaml.CollectionStartEvent):
@@ -315,8 +331,10 @@ class _YamlBuilder:
                 value,
                 self._expanded_size.node_count - nodes,
                 self._expanded_size.character_count - characters,
+                self._deepest - depth,
                 path,
             )
+        self._deepest = max(self._deepest, deepest_outside)
         return value
 
     def _build(self, event: yaml.Event, path: Path | None, depth: int) -> Raw:
@@ -366,19 +384,21 @@ class _YamlBuilder:
         """Read the value of a merge key. Return each mapping, and where its line numbers are recorded."""
         event = next(self._events)
         if not isinstance(event, yaml.SequenceStartEvent):
-            return [self._merged_mapping(event, path, depth)]
+            return [self._merged_mapping(event, path, depth, depth - 1)]
         self._count(1, 0, event)
         mappings = []
         while not isinstance(child := next(self._events), yaml.SequenceEndEvent):
-            mappings.append(self._merged_mapping(child, path, depth + 1))
+            mappings.append(self._merged_mapping(child, path, depth + 1, depth - 1))
         return mappings
 
     def _merged_mapping(
-        self, event: yaml.Event, path: Path | None, depth: int
+        self, event: yaml.Event, path: Path | None, depth: int, mapping_depth: int
     ) -> tuple[dict[str, Raw], Path | None]:
         source = None if path is None else ("<<", len(self._line_by_path))
         nodes = self._expanded_size.node_count
-        value = self._value(event, source, depth)
+        is_alias = isinstance(event, yaml.AliasEvent)
+        # The keys of an alias join the mapping that merges it, so a chain of merges adds no level.
+        value = self._value(event, source, mapping_depth if is_alias else depth)
         if not isinstance(value, dict):
             raise _ParseError(
                 "the value of the merge key << is not a mapping",
@@ -388,7 +408,7 @@ class _YamlBuilder:
         if isinstance(event, yaml.AliasEvent):
             return value, self._anchors[event.anchor or ""].path
         # Nested merges copy an inline mapping again and again, so it counts as an alias does.
-        self._count_alias(_AnchoredValue(value, self._expanded_size.node_count - nodes, 0, source), event)
+        self._count_alias(_AnchoredValue(value, self._expanded_size.node_count - nodes, 0, 0, source), event)
         return value, source
 
     def _copy_lines(self, value: Raw, source: Path, target: Path) -> None:

@@ -8,9 +8,12 @@ import yaml
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
+from gtm.cli.output import Output, render
 from gtm.model.document import GlobalService
+from gtm.model.syntax.printable import escape_controls
 from gtm.policy.analysis.rules import analyze
 from gtm.policy.load import load_documents
+from gtm.settings.yaml_parser import parse_yaml_or_json
 from gtm.store import codec, keys
 from gtm.xds.snapshot import build_snapshot, check_snapshot
 from tests.support.effort import tries
@@ -128,3 +131,48 @@ def test_random_yaml_syntax_gives_resources_or_findings(text: str) -> None:
     documents, findings = load_documents(text)
     assert documents or findings
     assert all(finding.message for finding in findings)
+
+
+texts = (
+    st.text(max_size=8)
+    | st.text("0123456789+-._:eEoxb", max_size=5)
+    | st.lists(
+        st.sampled_from([*PIECES, *"\xa0\u2003\u2028\u202e\x85\r=~", "null", "1" * 41]), max_size=4
+    ).map("".join)
+)
+plain_values = st.recursive(
+    st.none()
+    | st.booleans()
+    | st.integers(-(2**64), 2**64)
+    | st.floats(allow_nan=False, allow_infinity=False)
+    | texts,
+    lambda inner: st.lists(inner, max_size=3) | st.dictionaries(texts, inner, max_size=3),
+)
+
+
+def printed_as_yaml(value):
+    return render(value, Output.YAML, lambda _console: None)
+
+
+@settings(max_examples=tries(300), deadline=None)
+@given(st.dictionaries(texts, plain_values, min_size=1, max_size=3))
+@example({"label": ["1e3", "0o17", "089", "-.5", "\xa0a"], "\u202e" * 120: "a\u2028b", "<<": "="})
+def test_printed_yaml_is_read_back_unchanged(value):
+    text = printed_as_yaml(value)
+    documents, errors = parse_yaml_or_json(text)
+    assert (errors, [document.value for document in documents]) == ([], [value])
+    assert yaml.safe_load(text) == value
+    assert escape_controls(text) == text
+
+
+@settings(max_examples=tries(150), deadline=None)
+@given(st.sampled_from(SEEDS) | spoilt(), texts)
+@example(SEEDS[0], "1e3")
+def test_what_get_prints_applies_again(value, note):
+    if isinstance(value.get("metadata"), dict):
+        value = value | {"metadata": value["metadata"] | {"annotations": {"note": note}}}
+    documents, _ = load_documents(json.dumps(value))
+    items = [document.model_dump(mode="json") for document in documents]
+    if items:
+        again, _ = load_documents(printed_as_yaml({"apiVersion": "v1", "kind": "List", "items": items}))
+        assert again == documents

@@ -6,7 +6,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from math import ceil
 
-import yaml
 from yarl import URL
 
 from gtm.drill.clients.plan import wanted_request_rate
@@ -19,6 +18,7 @@ from gtm.model.document.drill_plan import DAY_S, ProbePart, ServiceProvider
 from gtm.model.errors import ConfigError, GuardRefused
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.settings.validation_errors import suggest_name
+from gtm.settings.yaml_writer import dump_yaml
 
 MAX_PROBES = 10
 """All probes share one request rate, and each needs enough requests to show that its traffic moved."""
@@ -45,7 +45,7 @@ class SiteDrill:
     def as_yaml(self) -> str:
         """Return a scenario file. It includes the guards' defaults, because users edit them."""
         fields = self.spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_unset=True)
-        return yaml.safe_dump(fields, sort_keys=False, default_flow_style=None, width=110)
+        return dump_yaml(fields, flow_style=None, width=110)
 
 
 def drill_without(

@@ -4,13 +4,12 @@
 import base64
 from collections.abc import Collection, Mapping
 
-import yaml
-
 from gtm.api.client import ApiClient
 from gtm.installer.cluster import ClusterClient, Manifest, Progress, cluster_clients, in_parallel
 from gtm.installer.fleet_file import FleetFile
 from gtm.installer.releases import merge_values
 from gtm.installer.values import SIDECAR_CA_SECRET, has_managed_sidecar_ca
+from gtm.settings.yaml_writer import dump_yaml
 
 
 async def read_sidecar_bundles(fleet: FleetFile, *, without: Collection[str] = ()) -> dict[str, str]:
@@ -63,7 +62,7 @@ async def publish_sidecar_bundles(
             "warning: WorkloadIdentity default does not set `enforce`, because the existing policies could "
             "reject callers without a sidecar. See docs/gateways/access.md."
         )
-    await api.post("documents", {"text": yaml.safe_dump(desired), "reason": "update the sidecars' CAs"})
+    await api.post("documents", {"text": dump_yaml(desired), "reason": "update the sidecars' CAs"})
     return True
 
 

@@ -7,8 +7,6 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 from pathlib import Path
 
-import yaml
-
 from gtm import __version__
 from gtm.identity.spiffe_id import DNS, ETCD, ETCD_MEMBER_NAME
 from gtm.installer.addresses import host_port
@@ -24,6 +22,7 @@ from gtm.renewal.identity_secret import BUNDLE, CHAIN, KEY, IdentitySecret
 from gtm.renewal.tie_breaker_request import IDENTITY_DIRS, witness_name
 from gtm.runtime import bundled
 from gtm.runtime.files.atomic import replace_file
+from gtm.settings.yaml_writer import dump_yaml
 from gtm.takeover.local_member import read_environment_file
 
 STOP_COMMAND = "sudo systemctl disable --now gtm-etcd gtm-witness gtm-renewal.timer"
@@ -69,7 +68,7 @@ def settings_files(
     etcd |= {"GTM_ETCD_PREFIX": prefix, "GTM_ETCD_VERSION": _etcd_version(fleet)}
     texts = {
         "etcd.env": "".join(f"{name}={value}\n" for name, value in etcd.items()),
-        "witness.yaml": yaml.safe_dump(_witness_settings(fleet, machine, endpoints), sort_keys=False),
+        "witness.yaml": dump_yaml(_witness_settings(fleet, machine, endpoints)),
         "renewal.env": f'FLAGS="{" ".join(flags)}"\n',
     }
     copies = {name: (_EXAMPLES / name).read_bytes() for name in _COPIED}

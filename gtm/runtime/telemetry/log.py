@@ -13,6 +13,7 @@ from typing import Literal
 import structlog
 from structlog.typing import EventDict, Processor, WrappedLogger
 
+from gtm.model.syntax.printable import escape_line
 from gtm.runtime.telemetry.streams import protect_standard_streams
 
 ProcessLogLevel = Literal["debug", "info", "warning", "error"]
@@ -70,9 +71,10 @@ def _shared_processors() -> list[Processor]:
 def _renderer(*, use_json: bool) -> Processor:
     if use_json:
         return structlog.processors.JSONRenderer(sort_keys=False, default=str)
-    return structlog.processors.LogfmtRenderer(
+    render = structlog.processors.LogfmtRenderer(
         key_order=["timestamp", "level", "event"], drop_missing=True, bool_as_flag=False
     )
+    return lambda logger, method, event: escape_line(render(logger, method, event))
 
 
 def blank_secrets(_logger: WrappedLogger, _method: str, event: EventDict) -> EventDict:

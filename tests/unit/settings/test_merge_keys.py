@@ -80,7 +80,7 @@ NESTED = "{<<: " * 60 + "{" + ", ".join(f"k{n}: 1" for n in range(20_000)) + "}"
     ("text", "reason"),
     [
         (DOUBLING, "once its aliases are expanded"),
-        (DEEPENING, "once its aliases are expanded"),
+        (DEEPENING, "nested deeper"),
         (NESTED, "once its aliases are expanded"),
         ("{<<: " * 5000 + "{}" + "}" * 5000, "nested deeper"),
         ("a: &a {<<: *a}", "undefined or recursive"),

@@ -118,3 +118,21 @@ def test_depth_at_the_bound_is_read() -> None:
     deep = "[" * MAX_DEPTH + "]" * MAX_DEPTH
     assert not parse_yaml_or_json(deep)[1]
     assert not parse_yaml_or_json(f"# yaml\n{deep}")[1]
+
+
+def nested_by_aliases(levels, template):
+    lines = [f"a{n}: &a{n} {template.replace('X', f'*a{n - 1}')}" for n in range(1, levels + 1)]
+    return "\n".join(["a0: &a0 {leaf: 1}", *lines])
+
+
+@pytest.mark.parametrize("template", ["[X]", "{k: X}", "[X, 1]", "{k: {<<: X}}", "{k: {<<: [X]}}"])
+def test_the_depth_limit_counts_the_levels_that_aliases_add(template):
+    documents, errors = parse_yaml_or_json(nested_by_aliases(MAX_DEPTH - 2, template))
+    assert not errors
+    assert not parse_yaml_or_json(json.dumps(documents[0].value))[1]
+    documents, errors = parse_yaml_or_json(nested_by_aliases(MAX_DEPTH - 1, template))
+    assert [error.reason for error in errors] == [f"the text is nested deeper than {MAX_DEPTH} levels"]
+
+
+def test_a_chain_of_merges_adds_no_level():
+    assert not parse_yaml_or_json(nested_by_aliases(3 * MAX_DEPTH, "{<<: X}"))[1]

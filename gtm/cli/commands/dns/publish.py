@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """`gtm dns publish`: shows or triggers publication to external DNS. A manager does the writing."""
 
+from itertools import zip_longest
 from typing import Annotated, Any
 
 import typer
@@ -165,12 +166,10 @@ def _print_proposal(dns_proposal: PublicationJson, console: Console) -> None:
     if dns_proposal["changes"]:
         table = make_table("name", "action", "before", "after")
         for change in dns_proposal["changes"]:
-            table.add_row(
-                change["name"],
-                change["action"],
-                _format_records(change["before"]),
-                _format_records(change["after"]),
-            )
+            records = zip_longest(change["before"] or ["-"], change["after"] or ["-"], fillvalue="")
+            table.add_row(change["name"], change["action"], *next(records))
+            for before, after in records:
+                table.add_row("", "", before, after)
         console.print(table)
     else:
         console.print("the records are up to date" if not dns_proposal["held"] else "nothing else changes")
@@ -183,10 +182,6 @@ def _print_proposal(dns_proposal: PublicationJson, console: Console) -> None:
     if dns_proposal["changes"]:
         outcome = "changed" if dns_proposal["written"] else "would be changed"
         console.print(f"{len(dns_proposal['changes'])} names {outcome}")
-
-
-def _format_records(texts: list[str]) -> str:
-    return "\n".join(texts) or "-"
 
 
 def _describe_deletion(held_record_change: PublicationJson) -> str:

@@ -10,7 +10,6 @@ import msgspec
 import typer
 from rich.console import Console
 from rich.text import Text
-lazy import yaml
 
 from gtm.api.client import ApiClient
 from gtm.cli.commands.drill.source import (
@@ -50,6 +49,7 @@ from gtm.drill.report.redaction import with_redacted_scenario
 from gtm.lab.context import LabContext, read_context
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.encoding import decode_text
+from gtm.settings.yaml_writer import dump_yaml
 lazy from gtm.drill.manager_api import DrillFleetStatus
 lazy from gtm.drill.records import DrillScope
 lazy from gtm.drill.scenarios.chaos_toolkit import write_experiment
@@ -266,7 +266,7 @@ def import_file(file: ScenarioFileArgument) -> None:
     scenario = parsed.spec.model_dump(mode="json", by_alias=True, exclude_none=True, exclude_defaults=True)
     for ignored in parsed.ignored_parts:
         print_stderr(f"ignored: {ignored}")
-    emit(yaml.safe_dump(scenario, sort_keys=False, allow_unicode=True))
+    emit(dump_yaml(scenario))
 
 
 @sync_command

@@ -7,7 +7,6 @@ from pathlib import Path
 from typing import Annotated
 
 import typer
-import yaml
 from pydantic import ValidationError
 
 from gtm.cli.commands.fleet.options import (
@@ -49,6 +48,7 @@ from gtm.installer.values import section_errors
 from gtm.installer.verify import verify_fleet
 from gtm.model.errors import ConfigError
 from gtm.settings.validation_errors import explain_validation_error
+from gtm.settings.yaml_writer import dump_yaml_documents
 
 _DryRunOption = Annotated[
     bool, typer.Option("--dry-run", help="Run the checks and show the plan, then stop.")
@@ -339,4 +339,4 @@ def _check_resources_out_path(path: Path, fleet_file: Path) -> None:
 
 def _write_fleet_resources(installation: Installation, path: Path) -> None:
     resources = fleet_resources(installation.fleet, installation.addresses)
-    path.write_text(yaml.safe_dump_all(resources, sort_keys=False), encoding="utf-8")
+    path.write_text(dump_yaml_documents(resources), encoding="utf-8")

@@ -10,6 +10,7 @@ from rich.text import Text
 
 from gtm.cli.output import EXIT_REFUSED, ApiAccess, Output, OutputOption, api_command, show
 from gtm.cli.prompt import ask_yes_or_no
+from gtm.cli.terminal import TextConsole
 from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.humanize import join_names
@@ -47,7 +48,7 @@ async def revoke(
         if dry_run:
             show(plan, output, lambda console: _print_plan(plan, console))
             return
-        _print_plan(plan, Console(stderr=output is not Output.TABLE))
+        _print_plan(plan, TextConsole(stderr=output is not Output.TABLE))
         if not (yes or sys.stdin.isatty()):
             raise ConfigError(["nothing was closed; pass --yes to confirm without a terminal"])
         if not (yes or ask_yes_or_no("Close these connections?")):

@@ -63,8 +63,8 @@ async def doctor(
             remedy, _, manifests = risk["remedy"].partition("\n")
             name = f" [{risk['name']}]" if "name" in risk else ""
             console.print(make_grid((Text("!", style="red"), risk["what"] + name), ("", Text(remedy, "dim"))))
-            if manifests:
-                console.print(Text(manifests), soft_wrap=True)  # Wrapping would break the YAML.
+            for line in manifests.splitlines():
+                console.print(Text(line), soft_wrap=True)  # Wrapping would break the YAML.
         accepted = diagnosis.get("accepted", ())
         for risk in accepted:
             note = Text(f"accepted by {risk['owner']}: {risk['reason']}", "dim")

@@ -115,13 +115,15 @@ def _print_introduction(round_trip_s: float, console: Console) -> None:
     )
     if round_trip_s:
         console.print(f"The round trip between the clusters is {round_trip_s * 1000:g} ms.")
-    console.print("Load: 100 requests/s through the gateways, 50 DNS queries/s.\n")
+    console.print("Load: 100 requests/s through the gateways, 50 DNS queries/s.")
+    console.print()
 
 
 async def _play_all(
     lab: Lab, chapters: tuple[DemoStep, ...], on_progress: Callable[[str], None], time_limit_factor: float
 ) -> tuple[list[StepResult], report.DemoRequestTimeline]:
-    _print(lambda console: console.print(f"\nDashboard: {lab.dashboard_link}", soft_wrap=True))
+    _print(lambda console: console.print())
+    _print(lambda console: console.print(f"Dashboard: {lab.dashboard_link}", soft_wrap=True))
     observer = Observer(lab.paths, lab.topology)
     observer_task = asyncio.create_task(observer.run())
     runner = DemoRunner(lab, observer.observations, on_progress, failover_time_limit_factor=time_limit_factor)
@@ -150,7 +152,8 @@ async def _play_all(
 
 
 def _print_heading(text: str, console: Console) -> None:
-    console.print(Text(f"\n{text}", style="bold"))
+    console.print()
+    console.print(Text(text, style="bold"))
 
 
 def _print_last_explanation(lab: Lab, console: Console) -> None:
@@ -200,7 +203,8 @@ def print_summary(result: DemoResult, request_timeline: report.DemoRequestTimeli
             table.add_row(*row)
         console.print()
         console.print(table)
-        console.print(*report.TABLE_LEGEND, "", sep="\n")
+        for line in (*report.TABLE_LEGEND, ""):
+            console.print(line)
         narrowest, widest = _CHART_WIDTHS
         blocks = report.ASCII_BLOCKS if console.options.ascii_only else report.BLOCKS
         for line in report.text_chart(request_timeline, max(narrowest, min(widest, console.width)), blocks):

@@ -153,9 +153,11 @@ def _print_report(report: RecoveryStatus, console: Console) -> None:
     for plan in report.plans:
         _print_plan(plan, console)
     if not report.plans:
-        console.print("\nThere is no RecoveryPlan.")
+        console.print()
+        console.print("There is no RecoveryPlan.")
     if report.without_plan:
-        console.print("\nSingle-active services without a plan:")
+        console.print()
+        console.print("Single-active services without a plan:")
         for entry in report.without_plan:
             console.print(f"  {entry.service} ({entry.mode}, active in {entry.active or 'no cluster'})")
 
@@ -168,7 +170,8 @@ def _print_plan(plan: PlanReadiness, console: Console) -> None:
             "yellow",
         )
     direction = f" (active in {plan.active}, standby in {plan.standby})" if plan.active else ""
-    console.print(Text.assemble(f"\n{plan.plan}: ", state, direction))
+    console.print()
+    console.print(Text.assemble(f"{plan.plan}: ", state, direction))
     console.print(make_grid(*((f"  {label}", text) for label, text in _plan_rows(plan))))
 
 

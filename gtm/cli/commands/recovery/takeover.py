@@ -184,8 +184,9 @@ def _show_plan(plan: TakeoverPlan, actor: Actor, console: Console, recovered: Co
         console.print(f"warning: {warning}")
     if plan.stage is Stage.UNFINISHED:
         console.print("This finishes an interrupted takeover.")
+    console.print()
     console.print(
-        "\nWarning: an unreachable site may still be running and serving clients. A takeover moves traffic, "
+        "Warning: an unreachable site may still be running and serving clients. A takeover moves traffic, "
         "but promotes no database. Stop the old database before you promote a standby. "
         f"Changes to gtm's configuration that did not reach {decision.site} are lost."
     )
@@ -194,7 +195,8 @@ def _show_plan(plan: TakeoverPlan, actor: Actor, console: Console, recovered: Co
 def _show_lost_changes(plan: TakeoverPlan, console: Console) -> None:
     if plan.replaced_sites:
         sites = " and ".join(plan.replaced_sites)
-        console.print(f"\nThis store lacks the takeover by {sites}, and every change that followed it.")
+        console.print()
+        console.print(f"This store lacks the takeover by {sites}, and every change that followed it.")
         if plan.lost_changes is None:
             console.print(
                 f"No running process at {plan.decision.site} has those changes, so gtm cannot list them."
@@ -286,9 +288,11 @@ async def regain_quorum(
         lines, recovered = _describe_runs(world, selection, request) if world else ([], set())
 
         def print_preview(console: Console) -> None:
-            console.print(f"etcd has no quorum, so {name} takes over first.\n")
+            console.print(f"etcd has no quorum, so {name} takes over first.")
+            console.print()
             _show_plan(plan, actor, console, recovered)
-            console.print("", *lines, sep="\n")
+            for line in ("", *lines):
+                console.print(line)
 
         show(None, Output.TABLE, print_preview)
         _require_fenced_site(plan, request)

@@ -182,7 +182,7 @@ def _show_dry_run(response: dict[str, object], output: Output) -> None:
 
 
 def _show_change(response: dict[str, object], output: Output, *lines: str) -> None:
-    show_line(response, output, "\n".join([*lines, *describe_peers(response)]))
+    show_line(response, output, *lines, *describe_peers(response))
     require_every_peer(response)
 
 

@@ -55,3 +55,14 @@ def test_exceptions_stay_on_one_line(capsys: pytest.CaptureFixture[str]) -> None
     except ValueError:
         structlog.get_logger().exception("failed")
     assert len(capsys.readouterr().err.splitlines()) == 1
+
+
+@pytest.mark.parametrize("use_json", [False, True])
+def test_control_characters_and_direction_overrides_stay_text(use_json, capsys):
+    configure_logging("info", use_json=use_json)
+    hostile = "a\x1b[2J\r\nb\x85\x9b\u2028\u202e"
+    structlog.get_logger().info("rejected", reason=hostile)
+    logging.getLogger("library").warning(hostile)
+    lines = capsys.readouterr().err.splitlines()
+    assert len(lines) == 2
+    assert all(line.isprintable() and "\\u202e" in line for line in lines)
