@@ -16,12 +16,13 @@ from gtm.model.document import Document, GlobalService
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
 from gtm.model.release import release_of
 from gtm.model.report import ServiceReport
+from gtm.policy.analysis.plaintext_secrets import plaintext_finding
 from gtm.policy.closed_access.endpoint_policies import unevaluated_selectors
 from gtm.policy.closed_access.record import ClosedAccess
 from gtm.policy.closed_access.released import ENFORCED_CAUSES
 from gtm.policy.closed_access.report import is_in_effect, unaccepted_closed_access
 from gtm.policy.costs.callers import is_client_only
-from gtm.policy.finding import Finding
+from gtm.policy.finding import Finding, Severity
 from gtm.policy.multicluster.implicit_services import IMPLIED_BY_ANNOTATION
 from gtm.policy.translate.authorization import SecurityPolicy
 from gtm.policy.translate.document_set import GatewayUse, build_document_set
@@ -47,6 +48,8 @@ class UpgradeEffects(NamedTuple):
     """The closures that the minimum version does not enforce yet."""
     unevaluated: list[Finding]
     """The selectors whose effect is unknown until the agents are upgraded."""
+    plaintext: list[Finding]
+    """The health checks that may send a secret in plaintext by mistake."""
 
 
 async def check_upgrade(client: ApiClient, manifests: Sequence[Document] = ()) -> UpgradeEffects:
@@ -68,7 +71,22 @@ async def check_upgrade(client: ApiClient, manifests: Sequence[Document] = ()) -
         unevaluated += unevaluated_selectors(resources)
     affected = {service for closed in found for service in closed.services} - use.reports.keys()
     use = await _with_reports(client, use, (each for each in services if each.service in affected))
-    return UpgradeEffects([closed for closed in found if is_in_effect(closed, use)], unevaluated)
+    in_effect = [closed for closed in found if is_in_effect(closed, use)]
+    return UpgradeEffects(in_effect, unevaluated, _plaintext_checks(services, manifests))
+
+
+def _plaintext_checks(stored: Iterable[GlobalService], manifests: Sequence[Document]) -> list[Finding]:
+    """Warn about each check that sends a secret over HTTP, unless `manifests` show that this is intended.
+
+    The previous release stores the default `protocol` as if it had been written.
+    """
+    written = {each.key: each for each in manifests if isinstance(each, GlobalService)}
+    return [
+        plaintext_finding(Severity.WARNING, service, name, check)
+        for key, service in ({each.key: each for each in stored} | written).items()
+        for name, check in service.spec.checks.items()
+        if (check.leaks_by_default if key in written else check.plaintext_secret_files)
+    ]
 
 
 async def _with_reports(client: ApiClient, use: GatewayUse, services: Iterable[GlobalService]) -> GatewayUse:

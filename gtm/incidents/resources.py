@@ -2,6 +2,7 @@
 """Incidents of live resources that are valid, but route traffic in a way that is probably a mistake."""
 
 from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
 
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.wording import abbreviate_names, describe_traffic_split, message_fingerprint
@@ -11,19 +12,21 @@ from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.world import World
 from gtm.policy.analysis import rules
 from gtm.policy.analysis.placement import check_routing_policies, known_regions
+from gtm.policy.analysis.plaintext_secrets import plaintext_secrets
 from gtm.policy.analysis.site_orders import invalid_site_orders, site_orders_not_served
 from gtm.policy.closed_access.report import as_finding, unaccepted
 from gtm.policy.closed_access.site_rules import find_site_rule_gaps
 from gtm.policy.costs.callers import clusters_without_callers
-from gtm.policy.finding import Finding, Severity, finding_on
+from gtm.policy.finding import Finding, Severity, finding_on, rule_id
 from gtm.policy.translate.document_set import build_document_set
 from gtm.settings.validation_errors import suggest_name
 
 _POLICY_PATHS = ("spec.routing.policy", "spec.routing.orderByLocality")
+_PLAINTEXT_RULE = rule_id(plaintext_secrets)
 
 
 def routing_findings(world: World) -> list[Finding]:
-    """Return the findings of `gtm analyze` that change where traffic goes. They depend only on resources."""
+    """Return the findings of `gtm analyze` that misdirect traffic or leak. They depend only on resources."""
     keys = sorted(world.documents, key=lambda key: (world.created.get(key, 0), key))
     resources = build_document_set([world.documents[key] for key in keys])
     regions = known_regions(resources.clusters.values(), resources.client_maps)
@@ -36,6 +39,7 @@ def routing_findings(world: World) -> list[Finding]:
         *(finding_on(Severity.WARNING, *finding) for finding in policies),
         *(finding for finding in orders if finding.severity is Severity.ERROR),
         *(finding for finding in rules.traffic_rules_unfit(resources) if finding.dead_end),
+        *(replace(finding, rule=_PLAINTEXT_RULE) for finding in plaintext_secrets(resources)),
     ]
 
 
@@ -69,12 +73,18 @@ def resource_incidents(
             summary=f"{resource}: {first.path}: {first.message}"
             + (f" (and {len(rest)} more)" if rest else ""),
             services=(name,) if kind == "GlobalService" else (),
-            effect="Requests that match that route fail."
-            if first.dead_end
-            else "Traffic may not go where you intend.",
+            effect=_effect(first),
             reaction="The resource is in effect as written.",
             next_step="Correct the resource. `gtm analyze --live` lists all its findings.",
         )
+
+
+def _effect(finding: Finding) -> str:
+    if finding.rule == _PLAINTEXT_RULE:
+        return "Anyone on the network path of the check can read the secret."
+    return (
+        "Requests that match that route fail." if finding.dead_end else "Traffic may not go where you intend."
+    )
 
 
 def unknown_cluster_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:

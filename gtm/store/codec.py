@@ -259,7 +259,7 @@ def _encode_document(document: DocumentBase) -> bytes:
     if len(with_defaults) <= MAX_BYTES_WITH_DEFAULTS:
         return with_defaults
     without_defaults = _LARGE_DOCUMENT_CACHE[id(document)] = document.model_dump_json(
-        exclude_none=True, exclude_defaults=True
+        exclude_none=True, exclude_defaults=True, round_trip=True
     ).encode()
     weakref.finalize(document, _LARGE_DOCUMENT_CACHE.pop, id(document), None)
     return without_defaults

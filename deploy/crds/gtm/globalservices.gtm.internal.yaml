@@ -191,7 +191,8 @@ spec:
                 properties:
                   protocol:
                     description: '`HTTP` and `HTTPS` send a GET request, `TCP` connects, `GRPC` calls grpc.health.v1.Health,
-                      and `ICMP` sends a ping. Default: HTTP.'
+                      and `ICMP` sends a ping. In a GlobalService, a check with a `valueFile` header must set it. Default:
+                      HTTP.'
                     type: string
                     enum:
                     - HTTP
@@ -343,7 +344,8 @@ spec:
                   properties:
                     protocol:
                       description: '`HTTP` and `HTTPS` send a GET request, `TCP` connects, `GRPC` calls grpc.health.v1.Health,
-                        and `ICMP` sends a ping. Default: HTTP.'
+                        and `ICMP` sends a ping. In a GlobalService, a check with a `valueFile` header must set it. Default:
+                        HTTP.'
                       type: string
                       enum:
                       - HTTP

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Rejects a change that would give a namespace a health check secret of another. Pure.
+"""Rejects a change that would expose a health check's secret to another namespace or the network. Pure.
 
-Witnesses run every stored check, so no failover stops because of this rule.
+Witnesses run every stored check, so no failover stops because of these rules.
 """
 
 from collections.abc import Iterable, Iterator
@@ -10,6 +10,7 @@ from gtm.model.check_secrets import ForeignSecret, foreign_secrets
 from gtm.model.document import Document, GlobalService, Witness
 from gtm.model.ids import DocumentKey
 from gtm.model.world import World
+from gtm.policy.analysis.plaintext_secrets import plaintext_finding
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.multicluster.implicit_services import is_implied
 
@@ -31,6 +32,19 @@ def check_secret_owners(
             yield finding_on(Severity.WARNING, service, path, message, secret.fix)
         else:
             yield finding_on(Severity.ERROR, service, path, secret.problem, secret.fix)
+
+
+def check_plaintext_secrets(world: World, documents: Iterable[Document]) -> Iterator[Finding]:
+    """Yield an error for each check without a `protocol` that starts to send a secret in plaintext."""
+    for service in documents:
+        if not isinstance(service, GlobalService):
+            continue
+        stored = world.documents.get(service.key)
+        stored_checks = stored.spec.checks.values() if isinstance(stored, GlobalService) else ()
+        already_sent = {file_name for check in stored_checks for file_name in check.plaintext_secret_files}
+        for name, check in service.spec.checks.items():
+            if check.leaks_by_default and not already_sent.issuperset(check.plaintext_secret_files):
+                yield plaintext_finding(Severity.ERROR, service, name, check)
 
 
 def _foreign_secrets_of(documents: Iterable[Document]) -> Iterator[tuple[GlobalService, str, ForeignSecret]]:

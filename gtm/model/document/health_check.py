@@ -5,9 +5,16 @@ import base64
 import re
 from contextlib import suppress
 from functools import lru_cache
-from typing import Annotated, Literal, Self
+from typing import Annotated, Any, Literal, Self
 
-from pydantic import AfterValidator, Field, model_validator
+from pydantic import (
+    AfterValidator,
+    Field,
+    SerializationInfo,
+    SerializerFunctionWrapHandler,
+    model_serializer,
+    model_validator,
+)
 
 from gtm.model.document_base import Label, Part, ValidPortNumber, raise_validation_errors
 from gtm.model.ids import PemText
@@ -224,7 +231,7 @@ class HealthCheck(Part):
 
     protocol: CheckProtocol = "HTTP"
     """`HTTP` and `HTTPS` send a GET request, `TCP` connects, `GRPC` calls grpc.health.v1.Health, and
-    `ICMP` sends a ping."""
+    `ICMP` sends a ping. In a GlobalService, a check with a `valueFile` header must set it."""
     port: ValidPortNumber | None = None
     """Port to check. The default is the port of the target or endpoint."""
     path: RequestPath = "/"
@@ -257,6 +264,39 @@ class HealthCheck(Part):
     def uses_tls(self) -> bool:
         """Whether the check makes a TLS handshake."""
         return self.protocol == "HTTPS" or self.tls is not None
+
+    @property
+    def plaintext_secret_files(self) -> list[str]:
+        """The files whose content the check sends over plain HTTP."""
+        return [each.value_file for each in self.headers if each.value_file and self.protocol == "HTTP"]
+
+    @property
+    def leaks_by_default(self) -> bool:
+        """Whether the check sends a secret in plaintext only because `protocol` was left out."""
+        return "protocol" not in self.model_fields_set and bool(self.plaintext_secret_files)
+
+    def __eq__(self, other: object) -> bool:
+        """Writing `protocol: HTTP` into such a check is a change, so that it is stored."""
+        return (
+            isinstance(other, HealthCheck)
+            and super().__eq__(other)
+            and self.leaks_by_default == other.leaks_by_default
+        )
+
+    def __hash__(self) -> int:
+        return hash(tuple(vars(self).values()))
+
+    @model_serializer(mode="wrap")
+    def _keep_protocol_as_written(
+        self, serialize: SerializerFunctionWrapHandler, info: SerializationInfo
+    ) -> Any:
+        """Preserve `leaks_by_default`, whether the other defaults are written or left out."""
+        fields = serialize(self)
+        if self.leaks_by_default:
+            fields.pop("protocol", None)
+        elif info.round_trip and self.plaintext_secret_files:
+            fields["protocol"] = self.protocol
+        return fields
 
     @property
     def send_bytes(self) -> bytes:

@@ -46,6 +46,7 @@ from gtm.policy.analysis.placement import (
     check_unused_cluster_limits,
     known_regions,
 )
+from gtm.policy.analysis.plaintext_secrets import plaintext_secrets
 from gtm.policy.analysis.recovery_plans import invalid_recovery_plans
 from gtm.policy.analysis.residency import residency_gaps
 from gtm.policy.analysis.retries import default_concurrency, load_amplification
@@ -513,6 +514,7 @@ RULES: tuple[Callable[[DocumentSet], Iterator[Finding]], ...] = (
     fallback_addresses,
     ttls,
     targets_unwatched,
+    plaintext_secrets,
     multivalue_answers,
     demand_unmeasured,
     unreliable_failover,

@@ -30,6 +30,7 @@ lazy from gtm.api.upgrade_check import check_upgrade, runs_older_release
 lazy from gtm.control.writes.findings import findings_of
 lazy from gtm.control.writes.site_rules import check_site_rules
 lazy from gtm.model.document import GlobalService
+lazy from gtm.policy.analysis.plaintext_secrets import plaintext_secrets
 lazy from gtm.policy.analysis.rules import RULES
 lazy from gtm.policy.closed_access.endpoint_policies import unevaluated_selectors
 lazy from gtm.policy.closed_access.report import as_finding, closed_access
@@ -124,17 +125,18 @@ async def _with_upgrade_check(client: ApiClient, analysis: _Analysis, text: str 
         return analysis
     loaded = LoadedManifest([], [], {}) if text is None else load_manifest_text(text)
     rule = rule_id(closed_access)
-    found, unevaluated = await check_upgrade(client, loaded.documents)
+    found, unevaluated, plaintext = await check_upgrade(client, loaded.documents)
     added = [
         *(loaded.locate(finding) for finding in loaded.findings if finding.severity is Severity.ERROR),
         *(loaded.locate(replace(as_finding(closed, Severity.ERROR), rule=rule)) for closed in found),
         *(loaded.locate(replace(each, rule=rule_id(unevaluated_selectors))) for each in unevaluated),
+        *(loaded.locate(replace(each, rule=rule_id(plaintext_secrets))) for each in plaintext),
     ]
     # An upgraded manager warns of the same closures. Each error replaces its warning.
     unique = {str(replace(each, severity=Severity.ERROR)): each for each in (*analysis.findings, *added)}
     return replace(
         analysis,
-        rules=analysis.rules | describe_rules([closed_access, unevaluated_selectors]),
+        rules=analysis.rules | describe_rules([closed_access, unevaluated_selectors, plaintext_secrets]),
         findings=sort_by_severity(unique.values()),
     )
 
