@@ -4,27 +4,16 @@
 import asyncio
 from pathlib import Path
 
-import msgspec
-import structlog
-
-from gtm.runtime.files.atomic import replace_file
-
-_log = structlog.get_logger()
+from gtm_agent.saved_file import json_file
 
 
 class OpenReplicas:
     """Node IDs by service, saved across restarts."""
 
     def __init__(self, state_dir: Path) -> None:
-        self._path = state_dir / "open-replicas.json"
+        self._file = json_file(state_dir / "open-replicas.json", dict[str, frozenset[str]])
         self._unsaved = asyncio.Event()
-        self.by_service: dict[str, frozenset[str]] = {}
-        try:
-            self.by_service = msgspec.json.decode(self._path.read_bytes(), type=dict[str, frozenset[str]])
-        except FileNotFoundError:
-            pass
-        except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
-            _log.error("open_replicas_unreadable", path=str(self._path), reason=str(error))
+        self.by_service = self._file.load() or {}
 
     def replace(self, by_service: dict[str, frozenset[str]]) -> None:
         if by_service != self.by_service:
@@ -33,14 +22,4 @@ class OpenReplicas:
 
     async def run(self) -> None:
         """Save each change until cancelled."""
-        while True:
-            await self._unsaved.wait()
-            self._unsaved.clear()
-            await asyncio.to_thread(self._save)
-
-    def _save(self) -> None:
-        try:
-            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            replace_file(self._path, msgspec.json.encode(self.by_service), 0o600)
-        except OSError as error:
-            _log.error("open_replicas_not_saved", reason=str(error))
+        await self._file.follow(self._unsaved, lambda: self.by_service)

@@ -13,8 +13,8 @@ import structlog
 
 from gtm.model.private_ranges import Network, parse_ranges
 from gtm.monitor.witness.registry import WitnessView
-from gtm.runtime.files.atomic import replace_file
 from gtm.runtime.waiting import until_tick_s, wait_for_event
+from gtm_agent.saved_file import SavedFile
 
 _log = structlog.get_logger()
 
@@ -31,9 +31,9 @@ class PrivateRangesWatcher:
         self, cluster: str, state_dir: Path, on_change: Callable[[tuple[Network, ...]], None]
     ) -> None:
         self._cluster = cluster
-        self._path = state_dir / FILE_NAME
+        self._file = SavedFile(state_dir / FILE_NAME, _encode, lambda data: parse_ranges(data.decode()))
         self._on_change = on_change
-        self._saved = self._load()
+        self._saved = self._file.load()
         if self._saved is not None:
             on_change(self._saved)
 
@@ -46,23 +46,10 @@ class PrivateRangesWatcher:
             if cluster := etcd_view.world.clusters().get(self._cluster):
                 ranges = cluster.private_ranges
             self._on_change(ranges)
-            if cluster and ranges != self._saved:
-                await asyncio.to_thread(self._save, ranges)
+            if cluster and ranges != self._saved and await asyncio.to_thread(self._file.try_write, ranges):
+                self._saved = ranges
             await asyncio.sleep(until_tick_s(_POLL_INTERVAL_S))
 
-    def _load(self) -> tuple[Network, ...] | None:
-        try:
-            return parse_ranges(self._path.read_text())
-        except FileNotFoundError:
-            return None
-        except (OSError, ValueError) as error:
-            _log.error("private_ranges_unreadable", path=str(self._path), reason=str(error))
-            return None
 
-    def _save(self, ranges: tuple[Network, ...]) -> None:
-        try:
-            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            replace_file(self._path, ",".join(map(str, ranges)).encode(), 0o600)
-            self._saved = ranges
-        except OSError as error:
-            _log.error("private_ranges_not_saved", reason=str(error))
+def _encode(ranges: tuple[Network, ...]) -> bytes:
+    return ",".join(map(str, ranges)).encode()

@@ -7,17 +7,14 @@ Envoy cannot cut the sessions of a deleted cluster, so these outlive edits and r
 from pathlib import Path
 
 import msgspec
-import structlog
 
 from gtm.model.ids import ServiceKey
-from gtm.runtime.files.atomic import replace_file
 from gtm.xds.gates.envoy_gates import clusters_by_service
 from gtm.xds.leader.clusters import session_clusters
 from gtm.xds.resource import CLUSTER, Resource, XdsSnapshot, resource_from_bytes
 from gtm.xds.resources import names
 from gtm.xds.resources.single_active import Decisions
-
-_log = structlog.get_logger()
+from gtm_agent.saved_file import json_file
 
 _MAX_RETIRED = 16
 _Saved = dict[str, dict[str, bytes]]
@@ -25,16 +22,10 @@ _Saved = dict[str, dict[str, bytes]]
 
 class SessionClusters:
     def __init__(self, state_dir: Path) -> None:
-        self._path = state_dir / "session-clusters.json"
-        self._bodies: _Saved = {}
+        self._file = json_file(state_dir / "session-clusters.json", _Saved)
+        self._bodies = self._file.load() or {}
         self._inputs: object = None
         self.by_service: dict[ServiceKey, tuple[Resource, ...]] = {}
-        try:
-            self._bodies = msgspec.json.decode(self._path.read_bytes(), type=_Saved)
-        except FileNotFoundError:
-            pass
-        except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
-            _log.error("session_clusters_unreadable", path=str(self._path), reason=str(error))
 
     def update(self, assignment: XdsSnapshot, decisions: Decisions) -> None:
         """Add the assignment's clusters, and forget the services that are no longer single-active."""
@@ -57,11 +48,4 @@ class SessionClusters:
         }
         if bodies != self._bodies:
             self._bodies = bodies
-            self._save()
-
-    def _save(self) -> None:
-        try:
-            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            replace_file(self._path, msgspec.json.encode(self._bodies), 0o600)
-        except OSError as error:
-            _log.error("session_clusters_not_saved", reason=str(error))
+            self._file.try_write(bodies)

@@ -4,28 +4,16 @@
 import asyncio
 from pathlib import Path
 
-import msgspec
-import structlog
-
-from gtm.runtime.files.atomic import replace_file
-
-_log = structlog.get_logger()
+from gtm_agent.saved_file import json_file
 
 
 class SavedAddresses:
     """Addresses by name. Without a `path`, they are only kept in memory."""
 
     def __init__(self, path: Path | None) -> None:
-        self._path = path
+        self._file = json_file(path, dict[str, tuple[str, ...]]) if path else None
         self._unsaved = asyncio.Event()
-        self.by_name: dict[str, tuple[str, ...]] = {}
-        try:
-            if path:
-                self.by_name = msgspec.json.decode(path.read_bytes(), type=dict[str, tuple[str, ...]])
-        except FileNotFoundError:
-            pass
-        except (OSError, msgspec.MsgspecError, UnicodeDecodeError) as error:
-            _log.error("saved_addresses_unreadable", path=str(path), reason=str(error))
+        self.by_name = (self._file.load() if self._file else None) or {}
 
     def get(self, name: str) -> tuple[str, ...]:
         return self.by_name.get(name, ())
@@ -42,15 +30,5 @@ class SavedAddresses:
 
     async def run(self) -> None:
         """Save each change until cancelled."""
-        while self._path:
-            await self._unsaved.wait()
-            self._unsaved.clear()
-            await asyncio.to_thread(_save, self._path, msgspec.json.encode(self.by_name))
-
-
-def _save(path: Path, content: bytes) -> None:
-    try:
-        path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-        replace_file(path, content, 0o600)
-    except OSError as error:
-        _log.error("addresses_not_saved", path=str(path), reason=str(error))
+        if self._file:
+            await self._file.follow(self._unsaved, lambda: dict(self.by_name))

@@ -19,8 +19,8 @@ from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.world import World
 from gtm.monitor.checks.resolver import Resolver
 from gtm.monitor.witness.site_reports import REPORT_INTERVAL_S, SITE_REPORT_PATH, SentReport, is_site_record
-from gtm.runtime.files.atomic import replacing, write_file
 from gtm.runtime.waiting import until_tick_s
+from gtm_agent.saved_file import json_file
 from gtm_agent.settings import AgentSettings
 
 _log = structlog.get_logger()
@@ -38,11 +38,8 @@ class SiteNodes:
     def __init__(self, settings: AgentSettings) -> None:
         self._cluster = settings.cluster
         self._configured = [str(address) for address in settings.site_nodes]
-        self._path = settings.state_dir / "site-nodes.json"
-        try:
-            self._declared = msgspec.json.decode(self._path.read_bytes(), type=list[str])
-        except OSError, ValueError, msgspec.DecodeError:
-            self._declared = []
+        self._file = json_file(settings.state_dir / "site-nodes.json", list[str])
+        self._declared = self._file.load() or []
 
     @property
     def addresses(self) -> set[HostPortText]:
@@ -62,14 +59,7 @@ class SiteNodes:
         declared = sorted({each.ready for each in witnesses if each.ready and each.site == cluster.site})
         if declared != self._declared:
             self._declared = declared
-            await asyncio.to_thread(self._save)
-
-    def _save(self) -> None:
-        try:
-            with replacing(self._path, f"{self._path.stem}.new") as temporary:
-                write_file(temporary, msgspec.json.encode(self._declared), fsync=False)
-        except OSError as error:
-            _log.warning("site_nodes_not_saved", path=str(self._path), reason=str(error))
+            await asyncio.to_thread(self._file.try_write, declared)
 
 
 class SiteReportSender:

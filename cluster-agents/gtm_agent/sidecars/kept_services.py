@@ -5,14 +5,11 @@ import asyncio
 from pathlib import Path
 
 import msgspec
-import structlog
 
 from gtm.model.interception import ExportedKubernetesService
-from gtm.runtime.files.atomic import replace_file
 from gtm.xds.resource import SIDECAR, Resource
 from gtm.xds.sidecar.export_gaps import ServicesWithResources, has_policies
-
-_log = structlog.get_logger()
+from gtm_agent.saved_file import msgpack_file
 
 _FILE_NAME = "sidecar-policies.bin"
 
@@ -28,18 +25,11 @@ class KeptServices:
     """A failure to read or write the file is logged, and does not stop the sidecars' configuration."""
 
     def __init__(self, state_directory: Path) -> None:
-        self._path = state_directory / _FILE_NAME
+        self._file = msgpack_file(state_directory / _FILE_NAME, list[_KeptService])
         self._saved: ServicesWithResources = ()
-        self._is_failing = False
 
     def load(self) -> ServicesWithResources:
-        try:
-            kept = msgspec.msgpack.decode(self._path.read_bytes(), type=list[_KeptService])
-        except FileNotFoundError:
-            return ()
-        except (OSError, msgspec.DecodeError) as error:
-            _log.error("sidecar_policies_unreadable", path=str(self._path), reason=str(error))
-            return ()
+        kept = self._file.load() or ()
         self._saved = tuple(
             (item.service, Resource(SIDECAR, item.name, item.version, item.body)) for item in kept
         )
@@ -54,12 +44,5 @@ class KeptServices:
             for service, packed in services
             if has_policies(service, packed)
         ]
-        try:
-            self._path.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
-            await asyncio.to_thread(replace_file, self._path, msgspec.msgpack.encode(kept), 0o600)
-        except OSError as error:
-            if not self._is_failing:
-                _log.error("sidecar_policies_not_saved", path=str(self._path), reason=str(error))
-            self._is_failing = True
-        else:
-            self._saved, self._is_failing = services, False
+        if await asyncio.to_thread(self._file.try_write, kept):
+            self._saved = services

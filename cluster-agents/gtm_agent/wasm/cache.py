@@ -6,12 +6,9 @@ from collections.abc import Mapping
 from pathlib import Path
 
 import msgspec
-import structlog
 
-from gtm.runtime.files.atomic import replace_file
 from gtm.xds.resources.http_filters.wasm import PluginSettings
-
-_log = structlog.get_logger()
+from gtm_agent.saved_file import SavedFile, msgpack_file
 
 
 class FetchedPlugin(msgspec.Struct, frozen=True):
@@ -29,14 +26,7 @@ class ModuleCache:
     def load(self) -> dict[str, FetchedPlugin]:
         """Return the cached plugins by `namespace/name`. A damaged file is logged and ignored."""
         for path in self._directory.glob("*.bin"):
-            try:
-                data = path.read_bytes()
-                if hashlib.sha256(data[32:]).digest() != data[:32]:
-                    raise ValueError("checksum mismatch")
-                plugin = msgspec.msgpack.decode(data[32:], type=FetchedPlugin)
-            except (OSError, ValueError) as error:
-                _log.error("cached_wasm_module_unreadable", path=str(path), reason=str(error))
-            else:
+            if plugin := _plugin_file(path).load():
                 self._saved[plugin.settings.key] = plugin
         return dict(self._saved)
 
@@ -50,7 +40,9 @@ class ModuleCache:
             path.unlink()
         for key, plugin in plugins_by_key.items():
             if self._saved.get(key) is not plugin:
-                body = msgspec.msgpack.encode(plugin)
-                self._directory.mkdir(mode=0o700, parents=True, exist_ok=True)
-                replace_file(paths[key], hashlib.sha256(body).digest() + body, 0o600)
+                _plugin_file(paths[key]).write(plugin)
                 self._saved[key] = plugin
+
+
+def _plugin_file(path: Path) -> SavedFile[FetchedPlugin]:
+    return msgpack_file(path, FetchedPlugin, checksum=True)
