@@ -168,7 +168,7 @@ def _without_foreign_hosts(
 def _previous_plans_to_prune(
     plan_cache: PlanCache, fleet: FleetInputs, keys_to_replan: Iterable[ServiceKey]
 ) -> dict[ServiceKey, PlannedService]:
-    """Where the optimizer does not run, a full plan is as fast as a partial one."""
+    """Where the optimizer does not run, a full plan is fast enough, and needs no second step."""
     return {
         key: plan_cache.planned_services[key]
         for key in keys_to_replan

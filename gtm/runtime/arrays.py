@@ -5,15 +5,12 @@ NumPy takes 11 MiB, and a small fleet without demand reports never needs it. Imp
 it while a module loads.
 """
 
-from typing import Any
-
 lazy import numpy as np
 lazy from numpy.typing import NDArray
 
 type BoolArray = NDArray[np.bool_]
 type FloatArray = NDArray[np.float64]
 type IntArray = NDArray[np.int64]
-type ObjectArray = NDArray[Any]
 
 
 def load_numpy() -> object:

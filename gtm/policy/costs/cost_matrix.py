@@ -134,10 +134,10 @@ def order_differs(
     """Return whether the order of these clusters changed for any of these sources."""
     cells = np.ix_(sorted(source_rows), cluster_columns)
     old, new = before.matrix[cells], after.matrix[cells]
-    return not np.array_equal(columns_by_cost(old), columns_by_cost(new))
+    return not np.array_equal(_columns_by_cost(old), _columns_by_cost(new))
 
 
-def columns_by_cost(costs: IntMatrix) -> IntMatrix:
+def _columns_by_cost(costs: IntMatrix) -> IntMatrix:
     """Return each row's columns, cheapest first. Ties go to the lower column, which is name order."""
     return np.argsort(costs, axis=1, kind="stable")
 

@@ -16,7 +16,6 @@ from gtm.model.report import LoadReport, ServiceLoad, ServicePort
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.inputs.fleet import fleet_inputs_of
-from gtm.routing.shares.ranking import fallback_table, fallback_table_for
 from tests.benchmarks.routing_worlds import Size, large_world
 from tests.support.fleet_records import report
 from tests.support.operations import lines_run
@@ -138,13 +137,3 @@ def test_a_reused_cost_matrix_equals_a_new_one() -> None:
             new.matrix.tolist(),
             new.crosses_region.tolist(),
         )
-
-
-def test_the_fallback_table_grows_with_the_clusters_and_not_with_their_square() -> None:
-    def lines(clusters: int) -> int:
-        scene = fleet_inputs_of(large_world(Size(services=0, clusters=clusters)))
-        fallback_table.cache_clear()
-        return lines_run(partial(fallback_table_for, ["c000", "c001", "c002"], scene))
-
-    lines(40)  # fills the cache of single fallbacks
-    assert lines(40) <= 4 * lines(10)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""A small fleet is ranked without NumPy, with the same result."""
+"""Ranking needs no NumPy, and agrees with the costs that the optimizer uses."""
 
 import pytest
 
@@ -10,9 +10,9 @@ from gtm.routing.shares.ranking import costs_of, rank_candidates
 from tests.benchmarks.routing_worlds import Size, large_world
 
 
-@pytest.mark.parametrize("clusters", [1, 3, 6])
+@pytest.mark.parametrize("clusters", [1, 3, 6, 30])
 @pytest.mark.parametrize("crossing", ["0s", "80ms"])
-def test_ranking_with_lists_equals_ranking_with_arrays(clusters, crossing):
+def test_candidates_are_in_the_order_of_the_optimizers_costs(clusters, crossing):
     world = large_world(Size(services=1, clusters=clusters, presence=0.8))
     ((key, resource),) = world.global_services().items()
     routing = Routing.model_validate({"policy": {"regionCrossing": crossing}})
@@ -21,7 +21,9 @@ def test_ranking_with_lists_equals_ranking_with_arrays(clusters, crossing):
     service = fleet.service_inputs(key)
     candidates, rows = build_candidates(service), range(len(fleet.traffic_sources))
 
-    with_lists = rank_candidates(service, candidates, fleet, None, rows)
+    ranked = rank_candidates(service, candidates, fleet, rows)
 
     assert "matrix" not in vars(fleet.costs), "no array was built"
-    assert with_lists == rank_candidates(service, candidates, fleet, costs_of(service, fleet), rows)
+    for row, costs in enumerate(costs_of(service, fleet).tolist()):
+        nearest_first = [name for _, name in sorted(zip(costs, service.cluster_names, strict=True))]
+        assert [candidate.cluster for candidate in ranked[row]] == nearest_first

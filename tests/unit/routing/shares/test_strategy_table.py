@@ -5,7 +5,7 @@ import pytest
 from pydantic import ValidationError
 
 from gtm.model.document.global_service import Routing, Strategy
-from gtm.routing.shares.strategies import allows_fast_path
+from gtm.routing.shares.strategies import STRATEGIES
 
 
 def test_the_schema_lists_the_values_inline_and_dumps_hold_plain_strings():
@@ -22,6 +22,6 @@ def test_an_unknown_strategy_is_rejected():
     assert [error["type"] for error in raised.value.errors()] == ["literal_error"]
 
 
-def test_an_unknown_strategy_that_bypassed_validation_raises_key_error():
-    with pytest.raises(KeyError):
-        allows_fast_path(Routing().model_copy(update={"strategy": "random"}))
+def test_every_strategy_has_its_own_rules():
+    assert set(STRATEGIES) == set(Strategy)
+    assert len(set(STRATEGIES.values())) == len(Strategy)
