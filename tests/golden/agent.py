@@ -2,7 +2,7 @@
 """Runs the agent's own classes on an assignment, and returns what they publish to one Envoy.
 
 The `LocalGateway` section of a case supplies what an agent discovers. The Envoy is simulated: it ACKs every
-update, and its counters show the gates in their ordered positions.
+update unless the case has `nack`, and its counters show the gates in their ordered positions.
 """
 
 import asyncio
@@ -34,6 +34,7 @@ from gtm.xds.gateway.localize import EndpointHealth, LocalEndpoint
 from gtm.xds.leader.orders import CheckedEndpoint
 from gtm.xds.patches.wasm_placeholders import plugins_in
 from gtm.xds.protocol.client_status import ClientStatus
+from gtm.xds.protocol.subscription import XdsNack
 from gtm.xds.resource import CLUSTER, ENDPOINT, ROUTE, XdsSnapshot
 from gtm.xds.resources.cluster.endpoints import GatewayAddress
 from gtm.xds.server.snapshot_cache import SnapshotCache
@@ -62,10 +63,10 @@ class Published:
     session: GatewaySession
 
 
-def publish(assignment, section, active_records):
-    """Return the agent's output once the Envoy has carried out everything."""
+def publish(assignments, section, active_records):
+    """Return the agent's output once the Envoy has carried out each assignment in turn."""
     with TemporaryDirectory() as directory, asyncio.Runner(loop_factory=asyncio.new_event_loop) as runner:
-        return runner.run(_run_agent(assignment, section, active_records, Path(directory)))
+        return runner.run(_run_agent(assignments, section, active_records, Path(directory)))
 
 
 def extensions_of(section):
@@ -136,7 +137,8 @@ def _wasm_modules(assignment, section, directory):
     return WasmModuleProvider(WasmSettings(), [], directory)
 
 
-async def _run_agent(assignment, section, active_records, directory):
+async def _run_agent(assignments, section, active_records, directory):
+    assignment, *updates = assignments
     gateway, snapshots = GatewaySettings(**section["listen"]), SnapshotCache()
     replicas = _RecordingReplicas(gateway.name, snapshots, lambda: None)
     replicas.set_extensions(gateway.name, extensions_of(section))
@@ -168,12 +170,13 @@ async def _run_agent(assignment, section, active_records, directory):
         }
     )
     merger.set_unreachable_gateways(frozenset(GatewayAddress(*each) for each in section["unreachable"]))
-    merged = asyncio.Event()
-    asyncio.get_running_loop().call_soon(merged.set)
-    await merged.wait()
-
-    snapshot = _obey(replicas, snapshots)
+    acked = {}
+    snapshot = await _obey(replicas, snapshots, acked)
     assert not replicas.status.nacks
+    for update in updates:
+        gates.set_assignment(update)
+        merger.set_assignment(update)
+        snapshot = await _obey(replicas, snapshots, acked, section["nack"])
     replicas.close()
     return Published(snapshot, replicas.gateway_snapshot, replicas.connected_sessions[gateway.name])
 
@@ -194,27 +197,48 @@ async def _verify_records(records, active_records):
     await cancel_and_wait(task)
 
 
-def _obey(replicas, snapshots):
-    """Send ACKs and counters until the agent publishes nothing new."""
+async def _obey(replicas, snapshots, acked, nack=None):
+    """Send ACKs, NACKs and counters until the agent publishes nothing new."""
+    merged = asyncio.Event()
+    asyncio.get_running_loop().call_soon(merged.set)
+    await merged.wait()
     session, previous = replicas.connected_sessions[replicas.name], None
     for _ in range(_MAX_ROUNDS):
         snapshot = snapshots.get(replicas.name)
         if previous is not None and snapshot.digest() == previous.digest():
-            assert replicas.is_synced
+            assert replicas.status.nacks if nack else replicas.is_synced
             return snapshot
         previous = snapshot
-        status = ClientStatus(
-            connected=True,
-            acked_by_type={
-                url: {name: resource.version for name, resource in resources.items()}
-                for url, resources in snapshot.resources.items()
-            },
-            synced_version_by_type={url: snapshot.version(url) for url in snapshot.resources},
-        )
-        replicas.record_status(replicas.name, status)
+        replicas.record_status(replicas.name, _respond(snapshot, acked, nack))
         if session.gates.needs_counters:
             session.record_gate_counters(_counters(snapshot, session.gates.version))
     raise AssertionError("The agent keeps changing the configuration.")
+
+
+def _respond(snapshot, acked, nack):
+    """Update the ACKed versions, and NACK the resources of `nack`'s type that contain its text."""
+    nacks = {}
+    for url, resources in snapshot.resources.items():
+        versions = {name: resource.version for name, resource in resources.items()}
+        is_checked = nack and url.endswith(f".{nack['type']}")
+        rejected = {
+            name: versions.pop(name)
+            for name, resource in resources.items()
+            if is_checked and nack["containing"].encode() in resource.body
+        }
+        acked[url] = versions | {name: old for name, old in acked.get(url, {}).items() if name in rejected}
+        if url == ROUTE:  # after a NACK, the server sends them one at a time
+            rejected = dict(list(rejected.items())[:1])
+        if rejected:
+            nacks[url] = XdsNack(
+                message=nack["message"], version=snapshot.version(url), rejected_version_by_name=rejected
+            )
+    return ClientStatus(
+        connected=True,
+        acked_by_type=dict(acked),
+        synced_version_by_type={url: snapshot.version(url) for url in snapshot.resources if url not in nacks},
+        nacks_by_type=nacks,
+    )
 
 
 def _counters(snapshot, version):

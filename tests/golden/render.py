@@ -11,6 +11,10 @@ The fields of a case's `LocalGateway` section replace those of the base case, wh
 fields keep the files small. `extends` names another case to build on and to compare with. `show` lists the
 only resource types that the case records. With `rewrites_sidecars`, the sidecars' resources include the
 agent's rewrite of their TCP listeners.
+
+`pod` adds the whole configuration of one sidecar as `Pod` (see tests.golden.sidecar). With `nack`, the Envoy
+first runs the case that this one extends. It then rejects each resource of `type` that has the text
+`containing`, with `message`. `envoy.yaml` shows what it runs in the end, and the agent's report.
 """
 
 import dataclasses
@@ -23,8 +27,10 @@ from pathlib import Path
 
 import msgspec
 import yaml
+from envoy.config.cluster.v3.cluster_pb2 import Cluster
 from envoy.service.discovery.v3 import discovery_pb2
 from google.protobuf.json_format import MessageToDict
+from google.protobuf.wrappers_pb2 import StringValue
 from pydantic import BaseModel
 
 from gtm.dns.answer_table.service_inputs import service_dns
@@ -47,6 +53,7 @@ from gtm.xds.sidecar.inbound import pack_resources, unpack_resources
 from gtm.xds.snapshot import build_snapshot
 from gtm.xds.translator.shared_resources import read_catalog
 from tests.golden.agent import CLUSTER_NAME, publish
+from tests.golden.sidecar import pod_snapshot
 
 CASES = Path(__file__).parent / "cases"
 _GATES_VERSION = re.compile(r'"version":"[0-9a-f]{8}\.\d+"')
@@ -146,7 +153,9 @@ def run_agent(case, **gateway_fields):
         for key, record in records.items()
         if key.startswith("active/")
     }
-    return publish(assignment_of(case), gateway_of(case) | gateway_fields, active)
+    section = gateway_of(case) | gateway_fields
+    cases = [section.get("extends", "base"), case] if "nack" in section else [case]
+    return publish(list(map(assignment_of, cases)), section, active)
 
 
 @cache
@@ -160,7 +169,10 @@ def envoy_output(case, snapshot):
     if gateway_of(case).get("rewrites_sidecars"):
         packed = {name: rewritten_sidecar(resource) for name, resource in packed.items()}
     sidecars = XdsSnapshot(resources={SIDECAR: packed})
-    text = msgspec.json.encode(envoy_resources(snapshot) | envoy_resources(sidecars)).decode()
+    resources = envoy_resources(snapshot) | envoy_resources(sidecars)
+    if pod := gateway_of(case).get("pod"):
+        resources["Pod"] = envoy_resources(pod_snapshot(assignment_of(case), pod))
+    text = msgspec.json.encode(resources).decode()
     output = json.loads(_GATES_VERSION.sub('"version":"(session and serial)"', text))
     for secret in output["Secret"].values():
         for source in secret.get("tls_certificate", {}).values():
@@ -172,6 +184,11 @@ def envoy_output(case, snapshot):
             pin["endpoint"]["address"]["pipe"]["path"]: _one_line(pin["metadata"]["filter_metadata"])
             for pin in group.get("lb_endpoints", ())
         }
+    if "nack" in gateway_of(case):
+        output["NACKs"] = [
+            {"type": nack.type_url, "message": nack.message, "documents": list(nack.documents or ())}
+            for nack in published(case).session.status.nacks
+        ]
     return {kind: output[kind] for kind in gateway_of(case).get("show", output) if kind in output}
 
 
@@ -196,14 +213,21 @@ def outputs(case):
     return json.loads(msgspec.json.encode(plan)), envoy, zone_file(world_of(case), plan)
 
 
+def _to_dict(message):
+    # Envoy's Python package lacks the type of a composite cluster, so its bytes are shown.
+    if isinstance(message, Cluster) and message.cluster_type.name == "envoy.clusters.composite":
+        config = message.cluster_type.typed_config
+        config.Pack(StringValue(value=f"{config.type_url} {config.value!r}"))
+    return MessageToDict(message, preserving_proto_field_name=True)
+
+
 def envoy_resources(snapshot):
     found = {}
     for url, resources in snapshot.resources.items():
         if type_name_from_url(url).startswith("envoy.") and resources:
             message = message_type(type_name_from_url(url))
             found[message.DESCRIPTOR.name] = {
-                str(name): MessageToDict(message.FromString(resource.body), preserving_proto_field_name=True)
-                for name, resource in resources.items()
+                str(name): _to_dict(message.FromString(resource.body)) for name, resource in resources.items()
             }
     for service, packed in snapshot.of(SIDECAR).items():
         items = discovery_pb2.DeltaDiscoveryResponse.FromString(packed.body).resources
