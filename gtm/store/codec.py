@@ -11,6 +11,7 @@ import weakref
 from dataclasses import dataclass
 from enum import StrEnum
 from ipaddress import ip_address
+from typing import Self
 
 import msgspec
 import pydantic
@@ -36,6 +37,7 @@ from gtm.model.single_active import ActiveRecord
 from gtm.model.syntax.ip_prefix import is_address
 from gtm.model.vote import UNRESOLVED, TargetVotes, Vantage, WitnessHeartbeat
 from gtm.store.protocol import Entry
+from gtm.store.record_location import RecordLocation
 
 
 class Epoch(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -102,36 +104,59 @@ StoreRecord = (
 
 
 class StoreKeyKind(StrEnum):
-    DOCUMENT = "document"
-    HEARTBEAT = "heartbeat"
-    VANTAGE = "vantage"
-    TARGET_VOTES = "target-votes"
-    PROFILE = "profile"
-    SERVICE = "service"
-    ENDPOINTS = "endpoints"
-    LOAD = "load"
-    SIGNALS = "signals"
-    GATEWAY = "gateway"
-    BUNDLE = "bundle"
-    OVERRIDES_REVISION = "overrides-revision"
-    OVERRIDE = "override"
-    CLEARED = "cleared"
-    CLUSTER_LEDGER = "cluster-ledger"
-    SERVICE_LEDGER = "service-ledger"
-    HOST_OWNER = "host-owner"
-    ROLLOUT = "rollout"
-    ACTIVE = "active"
-    RECOVERY = "recovery"
-    READINESS = "readiness"
-    HOOKS = "hooks"
-    TRUST = "trust"
-    REVOCATIONS = "revocations"
-    AGENT_ACCESS = "agent-access"
-    CLOCK = "clock"
-    CALENDAR = "calendar"
-    EPOCH = "epoch"
-    CONFIRM = "confirm"
-    ELECTION = "election"
+    """The table of stored records: the key, the JSON type, and the path in `World` (see `RecordLocation`).
+
+    `_decode_record` decodes the kinds that have no type. `WorldBuilder` handles those that have no path.
+    """
+
+    DOCUMENT = "config/{kind}/{ns}/{name}", None, "documents[kind, ns, name]"
+    HEARTBEAT = "witnesses/{witness}/heartbeat", WitnessHeartbeat, "heartbeats[witness]"
+    VANTAGE = "witnesses/{witness}/vantage/{cluster}", Vantage, "vantages[witness][cluster]"
+    TARGET_VOTES = "witnesses/{witness}/targets/{ns}/{name}", TargetVotes, "target_votes[ns, name][witness]"
+    PROFILE = "clusters/{cluster}/profile", ClusterProfile, "profiles[cluster]"
+    SERVICE = "clusters/{cluster}/services/{ns}/{name}", ServiceReport, "services[ns, name][cluster]"
+    ENDPOINTS = (
+        "clusters/{cluster}/endpoints/{ns}/{name}/{shard}",
+        HeadlessEndpointShard,
+        "endpoints[ns, name][cluster, shard]",
+    )
+    LOAD = "clusters/{cluster}/load/{shard}", LoadReport, "loads[cluster][shard]"
+    SIGNALS = "clusters/{cluster}/signals/{shard}", SignalReport, "signal_reports[cluster][shard]"
+    GATEWAY = "clusters/{cluster}/gateways/{node}", GatewayStatus, "gateways[cluster][node]"
+    BUNDLE = "clusters/{cluster}/bundle", None, "bundles[cluster]"
+    OVERRIDES_REVISION = "overrides/_revision", None  # must precede OVERRIDE
+    OVERRIDE = "overrides/{id}", Override, "overrides[id]"
+    CLEARED = "cleared/{cluster}", ClearedOverrides, "cleared[cluster]"
+    CLUSTER_LEDGER = "ledger/{witness}", ClusterLedger, "cluster_ledgers[witness]"
+    SERVICE_LEDGER = "ledger/{ns}/{name}", ServiceLedger, "service_ledgers[ns, name]"
+    HOST_OWNER = "ledger/_/hosts/{host}", HostOwner, "host_owners[host]"
+    ROLLOUT = "rollouts/{ns}/{name}", RolloutRecord, "rollouts[ns, name]"
+    ACTIVE = "active/{ns}/{name}", ActiveRecord, "active[ns, name]"
+    RECOVERY = "recoveries/{ns}/{name}", RecoveryRun, "recovery_runs[ns, name]"
+    READINESS = "readiness/{ns}/{name}", ReadinessRecord, "readiness[ns, name]"
+    HOOKS = "clusters/{cluster}/hooks", HookInventory, "hook_inventories[cluster]"
+    TRUST = "trust/{domain}", None, "trust[domain]"
+    REVOCATIONS = "revocations/{name}", Revocations, "revocations[name]"
+    AGENT_ACCESS = "agent-access/{cluster}", AgentAccess, "agent_access[cluster]"
+    CLOCK = "clock", float
+    CALENDAR = "ledger/_/clock/calendar", Calendar
+    EPOCH = "epoch", Epoch
+    CONFIRM = "confirm", DeletionApproval
+    ELECTION = "elections/{role}", LeaderRecord
+
+    json_type: type | None
+    location: RecordLocation | None
+
+    def __new__(cls, key_template: str, json_type: type | None, world_path: str = "") -> Self:
+        kind = str.__new__(cls, key_template)
+        kind._value_ = key_template
+        kind.json_type = json_type
+        kind.location = RecordLocation(key_template, world_path) if world_path else None
+        return kind
+
+
+LOCATIONS = {kind: kind.location for kind in StoreKeyKind if kind.location}
+"""The kinds of record that `World` keeps in maps."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,42 +167,8 @@ class ParsedKey:
     variable_segments: tuple[str, ...]
 
 
-# The pattern, kind and JSON type of each key. `_decode_record` decodes the kinds that have no type here.
-_RULES: tuple[tuple[str, StoreKeyKind, type | None], ...] = (
-    ("config/*/*/*", StoreKeyKind.DOCUMENT, None),
-    ("witnesses/*/heartbeat", StoreKeyKind.HEARTBEAT, WitnessHeartbeat),
-    ("witnesses/*/vantage/*", StoreKeyKind.VANTAGE, Vantage),
-    ("witnesses/*/targets/*/*", StoreKeyKind.TARGET_VOTES, TargetVotes),
-    ("clusters/*/profile", StoreKeyKind.PROFILE, ClusterProfile),
-    ("clusters/*/services/*/*", StoreKeyKind.SERVICE, ServiceReport),
-    ("clusters/*/endpoints/*/*/*", StoreKeyKind.ENDPOINTS, HeadlessEndpointShard),
-    ("clusters/*/load/*", StoreKeyKind.LOAD, LoadReport),
-    ("clusters/*/signals/*", StoreKeyKind.SIGNALS, SignalReport),
-    ("clusters/*/gateways/*", StoreKeyKind.GATEWAY, GatewayStatus),
-    ("clusters/*/bundle", StoreKeyKind.BUNDLE, None),
-    ("overrides/_revision", StoreKeyKind.OVERRIDES_REVISION, None),  # must precede "overrides/*"
-    ("overrides/*", StoreKeyKind.OVERRIDE, Override),
-    ("cleared/*", StoreKeyKind.CLEARED, ClearedOverrides),
-    ("ledger/*", StoreKeyKind.CLUSTER_LEDGER, ClusterLedger),
-    ("ledger/*/*", StoreKeyKind.SERVICE_LEDGER, ServiceLedger),
-    ("ledger/_/hosts/*", StoreKeyKind.HOST_OWNER, HostOwner),
-    ("rollouts/*/*", StoreKeyKind.ROLLOUT, RolloutRecord),
-    ("active/*/*", StoreKeyKind.ACTIVE, ActiveRecord),
-    ("recoveries/*/*", StoreKeyKind.RECOVERY, RecoveryRun),
-    ("readiness/*/*", StoreKeyKind.READINESS, ReadinessRecord),
-    ("clusters/*/hooks", StoreKeyKind.HOOKS, HookInventory),
-    ("trust/*", StoreKeyKind.TRUST, None),
-    ("revocations/*", StoreKeyKind.REVOCATIONS, Revocations),
-    ("agent-access/*", StoreKeyKind.AGENT_ACCESS, AgentAccess),
-    ("clock", StoreKeyKind.CLOCK, float),
-    ("ledger/_/clock/calendar", StoreKeyKind.CALENDAR, Calendar),
-    ("epoch", StoreKeyKind.EPOCH, Epoch),
-    ("confirm", StoreKeyKind.CONFIRM, DeletionApproval),
-    ("elections/*", StoreKeyKind.ELECTION, LeaderRecord),
-)
-
 _DECODERS: dict[StoreKeyKind, msgspec.json.Decoder[StoreRecord]] = {
-    kind: msgspec.json.Decoder(record_type) for _, kind, record_type in _RULES if record_type
+    kind: msgspec.json.Decoder(kind.json_type) for kind in StoreKeyKind if kind.json_type
 }
 
 MAX_ENDPOINTS_PER_SHARD = 500
@@ -204,8 +195,8 @@ _KIND_BY_SEGMENT = {kind.lower(): kind for kind in KINDS}
 
 def _index_patterns_by_shape() -> dict[tuple[str, int], tuple[tuple[tuple[str, ...], StoreKeyKind], ...]]:
     shapes: dict[tuple[str, int], tuple[tuple[tuple[str, ...], StoreKeyKind], ...]] = {}
-    for pattern, kind, _ in _RULES:
-        segments = tuple(pattern.split("/"))
+    for kind in StoreKeyKind:
+        segments = tuple("*" if segment.startswith("{") else segment for segment in kind.split("/"))
         shape = (segments[0], len(segments))
         shapes[shape] = (*shapes.get(shape, ()), (segments, kind))
     return shapes

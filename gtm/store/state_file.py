@@ -18,8 +18,8 @@ from gtm.model.ids import DocumentKey, ErrorText, PlanTime, Position, ServiceKey
 from gtm.model.lineage import Lineage
 from gtm.model.persistent_map import Map
 from gtm.model.world import World
-from gtm.store import codec, hook_keys, keys
-from gtm.store.codec import StoreRecord
+from gtm.store import codec, keys
+from gtm.store.codec import LOCATIONS, StoreKeyKind, StoreRecord
 from gtm.store.fold import restore_world
 
 _MAGIC = "gtm-world"
@@ -226,35 +226,7 @@ def _by_document(create_revision_by_key: dict[str, int]) -> dict[DocumentKey, in
 def records_of(world: World) -> Iterator[tuple[str, StoreRecord]]:
     """Yield every record of the state with its relative key."""
     yield from ((keys.document(key), document) for key, document in world.documents.items())
-    yield from ((keys.heartbeat(witness), record) for witness, record in world.heartbeats.items())
-    yield from ((keys.profile(cluster), record) for cluster, record in world.profiles.items())
-    yield from ((keys.bundle(cluster), text) for cluster, text in world.bundles.items())
-    yield from ((keys.override(name), record) for name, record in world.overrides.items())
-    yield from ((keys.cleared(cluster), record) for cluster, record in world.cleared.items())
-    yield from ((keys.cluster_ledger(name), record) for name, record in world.cluster_ledgers.items())
-    yield from ((keys.service_ledger(key), record) for key, record in world.service_ledgers.items())
-    yield from ((keys.host_owner(host), record) for host, record in world.host_owners.items())
-    yield from ((keys.rollout(key), record) for key, record in world.rollouts.items())
-    yield from ((keys.active(key), record) for key, record in world.active.items())
-    yield from ((keys.recovery_run(key), record) for key, record in world.recovery_runs.items())
-    yield from ((keys.readiness(key), record) for key, record in world.readiness.items())
-    yield from ((hook_keys.inventory(name), record) for name, record in world.hook_inventories.items())
-    yield from ((keys.trust(domain), text) for domain, text in world.trust.items())
-    yield from ((keys.revocations(name), record) for name, record in world.revocations.items())
-    yield from ((keys.agent_access(name), record) for name, record in world.agent_access.items())
-    for service, reports in world.services.items():
-        yield from ((keys.service_report(cluster, service), report) for cluster, report in reports.items())
-    for service, shards in world.endpoints.items():
-        yield from (
-            (keys.endpoints(cluster, service, shard), record) for (cluster, shard), record in shards.items()
-        )
-    for cluster, loads in world.loads.items():
-        yield from ((keys.load(cluster, shard), load) for shard, load in loads.items())
-    for cluster, signals in world.signal_reports.items():
-        yield from ((keys.signals(cluster, shard), report) for shard, report in signals.items())
-    for cluster, gateways in world.gateways.items():
-        yield from ((keys.gateway_status(cluster, node), status) for node, status in gateways.items())
-    for witness, vantages in world.vantages.items():
-        yield from ((keys.vantage(witness, cluster), vantage) for cluster, vantage in vantages.items())
-    for service, votes in world.target_votes.items():
-        yield from ((keys.target_votes(witness, service), vote) for witness, vote in votes.items())
+    for kind, location in LOCATIONS.items():
+        # The key of a resource has a spelling of its own.
+        if kind is not StoreKeyKind.DOCUMENT and (field_value := getattr(world, location.field)):
+            yield from location.records(field_value)

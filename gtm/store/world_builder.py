@@ -6,40 +6,12 @@ Unchanged maps keep their object identity in the new state, so planners can comp
 
 from gtm.model.calendar import Calendar
 from gtm.model.errors import RecordError
-from gtm.model.ids import DocumentKey, Position, ServiceKey
+from gtm.model.ids import Position, ServiceKey
 from gtm.model.persistent_map import Map, MapMutation
 from gtm.model.signals import SignalReport
 from gtm.model.world import World
 from gtm.store import codec, keys
-from gtm.store.codec import DeletionApproval, Epoch, ParsedKey, StoreKeyKind, StoreRecord
-
-_FIELDS: dict[StoreKeyKind, str] = {
-    StoreKeyKind.DOCUMENT: "documents",
-    StoreKeyKind.HEARTBEAT: "heartbeats",
-    StoreKeyKind.VANTAGE: "vantages",
-    StoreKeyKind.TARGET_VOTES: "target_votes",
-    StoreKeyKind.PROFILE: "profiles",
-    StoreKeyKind.SERVICE: "services",
-    StoreKeyKind.ENDPOINTS: "endpoints",
-    StoreKeyKind.LOAD: "loads",
-    StoreKeyKind.SIGNALS: "signal_reports",
-    StoreKeyKind.GATEWAY: "gateways",
-    StoreKeyKind.BUNDLE: "bundles",
-    StoreKeyKind.OVERRIDE: "overrides",
-    StoreKeyKind.CLEARED: "cleared",
-    StoreKeyKind.CLUSTER_LEDGER: "cluster_ledgers",
-    StoreKeyKind.SERVICE_LEDGER: "service_ledgers",
-    StoreKeyKind.HOST_OWNER: "host_owners",
-    StoreKeyKind.ROLLOUT: "rollouts",
-    StoreKeyKind.ACTIVE: "active",
-    StoreKeyKind.RECOVERY: "recovery_runs",
-    StoreKeyKind.READINESS: "readiness",
-    StoreKeyKind.HOOKS: "hook_inventories",
-    StoreKeyKind.TRUST: "trust",
-    StoreKeyKind.REVOCATIONS: "revocations",
-    StoreKeyKind.AGENT_ACCESS: "agent_access",
-}
-"""The `World` field that holds each kind of record. Other kinds are not stored in a map."""
+from gtm.store.codec import LOCATIONS, DeletionApproval, Epoch, ParsedKey, StoreKeyKind, StoreRecord
 
 _NEVER_PENDING = frozenset(
     {
@@ -52,31 +24,12 @@ _NEVER_PENDING = frozenset(
 )
 """The absence of these records moves no traffic."""
 
-_NestedMapKeys = tuple[object] | tuple[object, object]
+_NestedMapKeys = tuple[object, ...]
 
 
 def _world_map_keys(parsed_key: ParsedKey) -> _NestedMapKeys:
     """Return the map keys of a record within its `World` field."""
-    names = parsed_key.variable_segments
-    match parsed_key.kind:
-        case StoreKeyKind.DOCUMENT:
-            return (DocumentKey(*names),)
-        case StoreKeyKind.SERVICE | StoreKeyKind.TARGET_VOTES:
-            return (ServiceKey(names[1], names[2]), names[0])
-        case StoreKeyKind.ENDPOINTS:
-            return (ServiceKey(names[1], names[2]), (names[0], names[3]))
-        case (
-            StoreKeyKind.SERVICE_LEDGER
-            | StoreKeyKind.ROLLOUT
-            | StoreKeyKind.ACTIVE
-            | StoreKeyKind.RECOVERY
-            | StoreKeyKind.READINESS
-        ):
-            return (ServiceKey(*names),)
-        case StoreKeyKind.VANTAGE | StoreKeyKind.LOAD | StoreKeyKind.SIGNALS | StoreKeyKind.GATEWAY:
-            return (names[0], names[1])
-        case _:
-            return (names[0],)
+    return LOCATIONS[parsed_key.kind].map_keys(parsed_key.variable_segments)
 
 
 class WorldBuilder:
@@ -122,9 +75,8 @@ class WorldBuilder:
             self._index_signals(parsed_key, SignalReport())
         if parsed_key.kind is StoreKeyKind.CALENDAR:
             self._calendar = Calendar()
-        field_name = _FIELDS.get(parsed_key.kind)
-        if field_name is not None:
-            self._drop(field_name, _world_map_keys(parsed_key))
+        if location := parsed_key.kind.location:
+            self._drop(location.field, location.map_keys(parsed_key.variable_segments))
         if parsed_key.kind is StoreKeyKind.DOCUMENT:
             self._drop("created", _world_map_keys(parsed_key))
 
@@ -133,7 +85,7 @@ class WorldBuilder:
         parsed_key = codec.parse_store_key(key)
         if (
             parsed_key is None
-            or parsed_key.kind not in _FIELDS
+            or parsed_key.kind not in LOCATIONS
             or parsed_key.kind in _NEVER_PENDING
             or not self.has(parsed_key)
         ):
@@ -183,10 +135,10 @@ class WorldBuilder:
             if record.number >= self._epoch:
                 self._epoch, self._epoch_cluster_id = record.number, record.cluster_id
                 self._lineage, self._rivals = record.lineage, record.rivals
-        elif parsed_key.kind in _FIELDS:
+        elif location := parsed_key.kind.location:
             if isinstance(record, SignalReport):
                 self._index_signals(parsed_key, record)
-            self._set(_FIELDS[parsed_key.kind], _world_map_keys(parsed_key), record)
+            self._set(location.field, location.map_keys(parsed_key.variable_segments), record)
 
     def _index_signals(self, parsed_key: ParsedKey, report: SignalReport) -> None:
         """Update `World.signals` for a shard that is about to be replaced by `report`."""
@@ -223,7 +175,7 @@ class WorldBuilder:
 
     def has(self, parsed_key: ParsedKey) -> bool:
         path = _world_map_keys(parsed_key)
-        existing = self.view(_FIELDS[parsed_key.kind]).get(path[0])
+        existing = self.view(LOCATIONS[parsed_key.kind].field).get(path[0])
         if len(path) > 1 and isinstance(existing, Map):
             return path[1] in existing
         return existing is not None

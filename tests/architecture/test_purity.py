@@ -36,6 +36,7 @@ PURE = (
     *(
         "gtm.store.keys",
         "gtm.store.codec",
+        "gtm.store.record_location",
         "gtm.store.fold",
         "gtm.store.world_builder",
         "gtm.store.state_file",

@@ -9,8 +9,11 @@ from pathlib import Path
 
 import pytest
 
+from gtm.model.world import World
 from gtm.store import codec
-from gtm.store.codec import StoreKeyKind, StoreRecord
+from gtm.store.codec import LOCATIONS, StoreKeyKind, StoreRecord
+from gtm.store.fold import restore_world
+from gtm.store.state_file import records_of
 from tests.support.records import examples
 from tests.support.recovery_records import recovery_records
 
@@ -28,6 +31,12 @@ def test_a_record_is_written_and_read_as_in_its_golden_file(key: str) -> None:
 def test_every_slot_has_an_example() -> None:
     places = [codec.parse_store_key(key) for key in EXAMPLES]
     assert {place.kind for place in places if place} == set(StoreKeyKind)
+
+
+@pytest.mark.parametrize("kind", LOCATIONS, ids=lambda kind: kind.name)
+def test_the_state_returns_each_record_under_its_own_key(kind: StoreKeyKind) -> None:
+    records = {key: record for key, record in EXAMPLES.items() if codec.parse_store_key(key).kind is kind}
+    assert dict(records_of(restore_world(World(), records))) == records
 
 
 def test_every_golden_file_is_still_read() -> None:

@@ -21,6 +21,7 @@ from gtm.runtime.files.atomic import replacing, sync_to_disk, write_file
 from gtm.runtime.files.state import open_lock_file, restrict_saved_files
 from gtm.runtime.retry import Backoff
 from gtm.runtime.waiting import wait_for_event
+from gtm.store.codec import LOCATIONS, StoreKeyKind
 from gtm.store.follower import Follower
 from gtm.store.state_file import WorldEncoder, load_world
 
@@ -211,30 +212,10 @@ def same_content(first: World, second: World) -> bool:
     )
 
 
+_VOLATILE_KINDS = (StoreKeyKind.HEARTBEAT, StoreKeyKind.SIGNALS)
 _CONTENT_FIELDS = (
-    "documents",
+    *(location.field for kind, location in LOCATIONS.items() if kind not in _VOLATILE_KINDS),
     "created",
-    "profiles",
-    "services",
-    "endpoints",
-    "loads",
-    "gateways",
-    "bundles",
-    "vantages",
-    "target_votes",
-    "overrides",
-    "cleared",
-    "cluster_ledgers",
-    "service_ledgers",
-    "host_owners",
-    "rollouts",
-    "active",
-    "recovery_runs",
-    "readiness",
-    "hook_inventories",
-    "trust",
-    "revocations",
-    "agent_access",
     "rejected",
     "held",
 )
