@@ -152,6 +152,16 @@ Pod:
           - endpoint:
               address:
                 socket_address:
+                  address: 127.250.31.145
+                  port_value: 15002
+          - endpoint:
+              address:
+                socket_address:
+                  address: 127.253.0.2
+                  port_value: 15002
+          - endpoint:
+              address:
+                socket_address:
                   address: 127.251.31.144
                   port_value: 15002
           - endpoint:
@@ -217,18 +227,204 @@ Pod:
         socket_address:
           address: 0.0.0.0
           port_value: 15006
-      default_filter_chain:
-        filters:
-        - name: envoy.filters.network.tcp_proxy
-          typed_config:
-            '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
-            cluster: original-destination
-            idle_timeout: 0s
-            stat_prefix: inbound-capture
+      default_filter_chain: {}
       filter_chains:
       - filter_chain_match:
           destination_port: 15006
         name: placeholder
+      - name: unlisted|0
+      - filter_chain_match:
+          destination_port: 8081
+          source_prefix_ranges:
+          - address_prefix: 10.0.0.0
+            prefix_len: 8
+        filters:
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              stat_prefix: access.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/access
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+              cluster: original-destination
+              idle_timeout: 0s
+              max_connect_attempts: 1
+              stat_prefix: unconfigured
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+          name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/proxy
+        name: unlisted|8081 c5aff253abba
+      - filter_chain_match:
+          destination_port: 8081
+          source_prefix_ranges:
+          - address_prefix: 127.0.0.0
+            prefix_len: 8
+        filters:
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              stat_prefix: access.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/access
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+              cluster: original-destination
+              idle_timeout: 0s
+              max_connect_attempts: 1
+              stat_prefix: unconfigured
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+          name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/proxy
+        name: unlisted|8081 2217bb14d277
+      - filter_chain_match:
+          destination_port: 8081
+          source_prefix_ranges:
+          - address_prefix: 172.16.0.0
+            prefix_len: 12
+        filters:
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              stat_prefix: access.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/access
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+              cluster: original-destination
+              idle_timeout: 0s
+              max_connect_attempts: 1
+              stat_prefix: unconfigured
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+          name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/proxy
+        name: unlisted|8081 340fc57e555d
+      - filter_chain_match:
+          destination_port: 8081
+          source_prefix_ranges:
+          - address_prefix: 192.168.0.0
+            prefix_len: 16
+        filters:
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              stat_prefix: access.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/access
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+              cluster: original-destination
+              idle_timeout: 0s
+              max_connect_attempts: 1
+              stat_prefix: unconfigured
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+          name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/proxy
+        name: unlisted|8081 d7a33096e8ec
+      - filter_chain_match:
+          destination_port: 8081
+          source_prefix_ranges:
+          - address_prefix: 0.0.0.0
+            prefix_len: 0
+        filters:
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              stat_prefix: access.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/access
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+              cluster: original-destination
+              idle_timeout: 0s
+              max_connect_attempts: 1
+              stat_prefix: unconfigured
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+          name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/proxy
+        name: unlisted|8081 dea16881a08d
+      - filter_chain_match:
+          destination_port: 8081
+          source_prefix_ranges:
+          - address_prefix: '::'
+            prefix_len: 0
+        filters:
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+              stat_prefix: access.
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+          name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/access
+        - config_discovery:
+            apply_default_config_without_warming: true
+            config_source:
+              ads: {}
+              resource_api_version: V3
+            default_config:
+              '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+              cluster: original-destination
+              idle_timeout: 0s
+              max_connect_attempts: 1
+              stat_prefix: unconfigured
+            type_urls:
+            - type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+          name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/proxy
+        name: unlisted|8081 b8b8fa001aca
       name: inbound-capture
       per_connection_buffer_limit_bytes: 65536
       socket_options:
@@ -1101,3 +1297,24 @@ Pod:
           inline_bytes: KGNoYWluKQ==
         private_key:
           inline_bytes: KGtleSk=
+  TypedExtensionConfig:
+    gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/access:
+      name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/access
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.rbac.v3.RBAC
+        matcher:
+          on_no_match:
+            action:
+              name: unlisted port
+              typed_config:
+                '@type': type.googleapis.com/envoy.config.rbac.v3.Action
+                name: unlisted port
+        shadow_rules_stat_prefix: audit_
+        stat_prefix: access.
+    gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/proxy:
+      name: gtm.tcp/inbound-capture/unlisted|8081/76d6aade74cb/proxy
+      typed_config:
+        '@type': type.googleapis.com/envoy.extensions.filters.network.tcp_proxy.v3.TcpProxy
+        cluster: original-destination
+        idle_timeout: 0s
+        stat_prefix: inbound-capture
