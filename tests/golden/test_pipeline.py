@@ -15,7 +15,7 @@ from gtm.xds.translator import shared_resources
 from gtm.xds.validation import check_snapshot
 from tests.golden.render import case_names, envoy_output, outputs, plan_of, published, run_agent, world_of
 
-STEP_NAMES = [step.__name__ for step in ReplicaPipeline(EnvoyGates("", "")).steps()]
+STEP_COUNT = len(ReplicaPipeline(EnvoyGates("", "")).steps())
 
 
 @pytest.mark.parametrize("case", case_names())
@@ -43,25 +43,20 @@ def test_the_assignment_stays_valid_whichever_service_fails_to_translate(case, m
         assert build_assignment(translation, "eu", None)[1] == (), key
 
 
-def output_without(case, step_name):
+def output_without(case, position):
     agent = published(case)
     gates, extensions = agent.session.gates, agent.session.extensions
     pipeline = ReplicaPipeline(gates, link_checks=LinkCheckInserter(agent.session.name))
-    steps = [step for step in pipeline.steps() if step.__name__ != step_name]
+    steps = [step for index, step in enumerate(pipeline.steps()) if index != position]
     snapshot = reduce(lambda result, step: step(result, extensions), steps, agent.gateway_snapshot)
     return envoy_output(case, add_runtime_layer(snapshot, {}, gates))
 
 
-@pytest.mark.parametrize("step_name", STEP_NAMES)
-def test_leaving_out_a_replica_pass_changes_a_golden_file(step_name):
-    case = {
-        "_add_gates": "single-active-closed",
-        "_announce_checks": "tcp-denied-address",
-        "count_denied_connections": "tcp-denied-address",
-        "remove_missing_loggers": "agent-to-envoy",
-    }.get(step_name, "base")
-    assert output_without(case, None) == outputs(case)[1]
-    assert output_without(case, step_name) != outputs(case)[1]
+@pytest.mark.parametrize("position", range(STEP_COUNT))
+def test_leaving_out_a_replica_pass_changes_a_golden_file(position):
+    cases = ("base", "single-active-closed", "tcp-denied-address")
+    assert all(output_without(case, None) == outputs(case)[1] for case in cases)
+    assert any(output_without(case, position) != outputs(case)[1] for case in cases)
 
 
 @pytest.mark.parametrize(

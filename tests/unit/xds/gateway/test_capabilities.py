@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""An Envoy that lacks an access logger is given its listeners without it, and nothing else changes."""
+"""An Envoy that lacks an access logger is given its listeners without it."""
 
 import pytest
 from envoy.config.core.v3.base_pb2 import Node
@@ -18,7 +18,7 @@ from gtm.model.telemetry import (
     ServiceListenerTelemetry,
     ServiceTelemetry,
 )
-from gtm.xds.gateway.capabilities import remove_missing_loggers
+from gtm.xds.gateway.capabilities import adapt_listeners
 from gtm.xds.protocol.messages import read_node
 from gtm.xds.resource import LISTENER, Resource, XdsSnapshot
 from gtm.xds.resources.listener import listeners
@@ -49,12 +49,14 @@ def test_only_extensions_that_an_envoy_lacks_are_removed() -> None:
     snapshot = XdsSnapshot(resources={LISTENER: {"egress": egress}})
     file, stats = "envoy.access_loggers.file", "envoy.access_loggers.stats"
     assert loggers(egress) == ["file", "stats"]
-    assert remove_missing_loggers(snapshot, frozenset()) is snapshot
-    assert remove_missing_loggers(snapshot, frozenset({file, stats, "envoy.filters.http.router"})) is snapshot
-    older = remove_missing_loggers(snapshot, frozenset({file})).of(LISTENER)["egress"]
+    assert adapt_listeners(snapshot, frozenset()) is snapshot
+    newer = adapt_listeners(snapshot, frozenset({file, stats, "envoy.filters.http.router"}))
+    assert loggers(newer.of(LISTENER)["egress"]) == ["file", "stats"]
+    assert adapt_listeners(newer, frozenset({file, stats})) is newer
+    older = adapt_listeners(snapshot, frozenset({file})).of(LISTENER)["egress"]
     assert loggers(older) == ["file"]
     assert older.version != egress.version
-    assert remove_missing_loggers(snapshot, frozenset({file})).of(LISTENER)["egress"] is older
+    assert adapt_listeners(snapshot, frozenset({file})).of(LISTENER)["egress"] is older
 
 
 @pytest.mark.parametrize(
@@ -70,6 +72,6 @@ def test_an_envoy_that_could_crash_gets_the_wasm_logger_without_a_module(minor, 
         extensions=[{"name": f"envoy.access_loggers.{name}"} for name in ("stats", "wasm")],
     )
     snapshot = XdsSnapshot(resources={LISTENER: {"egress": egress}})
-    adapted = remove_missing_loggers(snapshot, read_node(node).extensions).of(LISTENER)["egress"]
+    adapted = adapt_listeners(snapshot, read_node(node).extensions).of(LISTENER)["egress"]
     assert loggers(adapted) == ["stats", "wasm"]
     assert (b"\0asm" in adapted.body) == gets_module

@@ -9,7 +9,7 @@ from envoy.config.listener.v3.listener_pb2 import Listener
 from envoy.data.accesslog.v3.accesslog_pb2 import UpstreamEnd
 from envoy.extensions.filters.http.router.v3.router_pb2 import Router
 
-from gtm.xds.gateway.attempt_stats import with_attempt_stats
+from gtm.xds.gateway.capabilities import adapt_listeners
 from gtm.xds.gateway.localize import (
     GatewayTlsKeyPairs,
     LocalGateway,
@@ -18,6 +18,8 @@ from gtm.xds.gateway.localize import (
 )
 from gtm.xds.resource import LISTENER
 from gtm.xds.resources.listener.filter_inspection import connection_managers
+from tests.golden.agent import extensions_of
+from tests.golden.render import gateway_of
 from tests.support.gateway_world import policy_document
 from tests.unit.xds.patched import LUA, MANAGER, built, envoy_filter, host, manager, patch
 
@@ -120,6 +122,8 @@ def matches_success(log_filter, expressions):
         assert not config.comparison.value.runtime_key
         status = config.comparison.value.default_value
         return {ComparisonFilter.GE: status <= 200, ComparisonFilter.EQ: status == 200}[config.comparison.op]
+    if kind == "duration_filter":
+        return config.comparison.op == ComparisonFilter.LE  # the response is fast
     if kind == "header_filter":
         return config.header.invert_match
     assert kind == "response_flag_filter"
@@ -130,7 +134,8 @@ def matches_success(log_filter, expressions):
     ("listener_name", "expression_count"), [("egress", 1), ("public", 1), ("ingress", 0)]
 )
 def test_a_success_runs_one_logger_and_uses_cel_only_to_exclude_peers(fleet, listener_name, expression_count):
-    listener = with_attempt_stats(gateway_snapshot(fleet).of(LISTENER)[listener_name])
+    extensions = extensions_of(gateway_of("base"))
+    listener = adapt_listeners(gateway_snapshot(fleet), extensions).of(LISTENER)[listener_name]
     ((_, config),) = connection_managers(Listener.FromString(listener.body))
     router = Router.FromString(config.http_filters[-1].typed_config.value)
     expressions = []
