@@ -170,6 +170,10 @@ Pod:
                       substitution: \1\3\2
                   remove: true
             - disabled: true
+              name: gtm.direct_callers
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
+            - disabled: true
               name: gtm.jwt
               typed_config:
                 '@type': type.googleapis.com/envoy.extensions.filters.http.jwt_authn.v3.JwtAuthentication
@@ -321,6 +325,10 @@ Pod:
                           (spiffe://[a-z0-9._-]+) \C*|\C*)$
                       substitution: \1\3\2
                   remove: true
+            - disabled: true
+              name: gtm.direct_callers
+              typed_config:
+                '@type': type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutation
             - disabled: true
               name: gtm.jwt
               typed_config:
@@ -1570,6 +1578,15 @@ Pod:
                         '@type': type.googleapis.com/envoy.config.rbac.v3.Action
                         action: DENY
                         name: nothing-fits
+            gtm.direct_callers:
+              '@type': type.googleapis.com/envoy.extensions.filters.http.header_mutation.v3.HeaderMutationPerRoute
+              mutations:
+                request_mutations:
+                - remove_on_match:
+                    key_matcher:
+                      safe_regex:
+                        regex: ^x(?:-gtm-(?:h(?:o(?:p(?:s[!-~][!-~]*|[^s][!-~]*)?|[^p][!-~]*)?|[^o][!-~]*)?|p(?:e(?:e(?:r[!-~][!-~]*|[^r][!-~]*)?|[^e][!-~]*)?|[^e][!-~]*)?|[^hp][!-~]*)?|(?:[!-,.^-`|~]gtm[!-.^-`|~]|-gtm[!-,.^-`|~])[!-~]*|(?:[!-,.^-`|~]envoy[!-.^-`|~]|-envoy[!-,.^-`|~])[!-~]*|-gtm-[!-~]*[!-,.^-`|~][!-~]*|-envoy-[!-~]*[!-,.^-`|~][!-~]*|(?:[!-,.^-`|~]forwarded[!-.^-`|~]for|-forwarded[!-,.^-`|~]for)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]proto|-forwarded[!-,.^-`|~]proto)|(?:[!-,.^-`|~]forwarded[!-.^-`|~]client[!-.^-`|~]cert|-forwarded(?:[!-,.^-`|~]client[!-.^-`|~]cert|-client[!-,.^-`|~]cert))|(?:[!-,.^-`|~]request[!-.^-`|~]id|-request[!-,.^-`|~]id))
+                - remove: x-envoy-external-address
     outbound:
       name: outbound
       virtual_hosts:
