@@ -30,9 +30,7 @@ RETIRED_AFTER_S = 24 * 3600.0
 """A manager or DNS node that has been silent for this long counts as retired."""
 
 
-def etcd_incidents(
-    world: World, process_facts: LocalProcessHealth, plan: RoutingPlan | None = None
-) -> Iterator[Incident]:
+def etcd_incidents(world: World, process_facts: LocalProcessHealth, plan: RoutingPlan) -> Iterator[Incident]:
     """Yield the incidents of etcd and of the records in it."""
     if process_facts.is_etcd_auth_disabled:
         yield AUTH_DISABLED

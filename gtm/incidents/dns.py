@@ -86,10 +86,10 @@ def _incomplete_drain_incidents(checks: Sequence[NameServerCheck]) -> Iterator[I
         )
 
 
-def name_server_incident(alert: str, world: World | None = None, *, has_peers: bool = False) -> Incident:
+def name_server_incident(alert: str, world: World, *, has_peers: bool) -> Incident:
     """Describe two `gtm up` nodes that answer with different sites."""
     service = as_alert(alert).subject
-    resources = world.global_services() if world else {}
+    resources = world.global_services()
     if any(str(key) == service and not each.spec.routing.single_active for key, each in resources.items()):
         effect = "A client's site depends on the name server that it asks."
         where = "here. It reaches every peer" if has_peers else "on that node"
@@ -150,13 +150,12 @@ def _exports(world: World, service: ServiceKey, host: DnsName) -> bool:
     return any(host in report.hosts for report in world.services.get(service, {}).values())
 
 
-def removed_name_incidents(world: World, facts: LocalProcessHealth | None = None) -> Iterator[Incident]:
+def removed_name_incidents(world: World, facts: LocalProcessHealth) -> Iterator[Incident]:
     """Yield one incident for all the names that a change removed and that DNS nodes still get queries for."""
     queries = Counter[str]()
     for heartbeat in world.heartbeats.values():
         queries.update(heartbeat.removed_names or {})
     if queries:
-        facts = facts or LocalProcessHealth()
         owners = {
             host: service for host, (_, service) in recorded_removals(world, facts.recent_changes).items()
         }

@@ -66,7 +66,7 @@ def orphaned_member_incidents(world: World, facts: LocalProcessHealth) -> Iterat
             )
 
 
-def outage_incident(world: World, plan: RoutingPlan | None, facts: LocalProcessHealth) -> Incident:
+def outage_incident(world: World, plan: RoutingPlan, facts: LocalProcessHealth) -> Incident:
     """Describe the loss of etcd, from this process's own observations."""
     checks, observer = facts.outage_checks, facts.process_name or "this process"
     results = checks.clusters if checks else {}
@@ -82,7 +82,7 @@ def outage_incident(world: World, plan: RoutingPlan | None, facts: LocalProcessH
         if stranded:
             verb = "sends" if len(stranded) == 1 else "send"
             effect = f"{abbreviate_names(stranded)} still {verb} clients there. {effect}"
-        if plan and (moved := sorted(set(_services_routed_to(world, plan, failing)) - set(stranded))):
+        if moved := sorted(set(_services_routed_to(world, plan, failing)) - set(stranded)):
             reaction += f" DNS nodes that see the same failures move {abbreviate_names(moved)} by themselves."
         if single := [name for name in stranded if checks.dns_plan.services[name].active]:
             reaction += f" After a takeover, {abbreviate_names(single)} will also need a switchover."

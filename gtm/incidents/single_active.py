@@ -29,7 +29,7 @@ _ALL_CLOSED = "All clusters are closed, so requests fail."
 
 
 def single_active_incidents(
-    world: World, plan: RoutingPlan, *, is_etcd_connected: bool = True
+    world: World, plan: RoutingPlan, *, is_etcd_connected: bool
 ) -> Iterator[Incident]:
     for group in observe_groups(world):
         if group.is_only_observed or group.services[0] not in plan.services:

@@ -188,7 +188,8 @@ class Fleet(ControlPlane):
             self.store.put(keys.rollout(SERVICE), record)
 
     def _advance_rollout(self):
-        record = advance(self.store.world, SERVICE, self.cycle.plan.services.get(str(SERVICE)))
+        plan = self.cycle.plan.services.get(str(SERVICE))
+        record = advance(self.store.world, SERVICE, plan, overrides_locked=False)
         if record is not self.rollout:
             self.store.put(keys.rollout(SERVICE), record)
             self._plan()

@@ -41,8 +41,11 @@ def client_error_problems(world: World) -> list[tuple[str, str]]:
     return _problems(client_error_incidents(world), "clusters answer 4xx for a service")
 
 
-def single_active_problems(world: World, plan: RoutingPlan) -> list[tuple[str, str]]:
-    incidents = [*single_active_incidents(world, plan), *leader_incidents(world, plan)]
+def single_active_problems(world: World, plan: RoutingPlan, *, etcd_connected: bool) -> list[tuple[str, str]]:
+    incidents = [
+        *single_active_incidents(world, plan, is_etcd_connected=etcd_connected),
+        *leader_incidents(world, plan),
+    ]
     return _problems(incidents, "single-active services have problems")
 
 

@@ -102,17 +102,13 @@ class TimelineUpdate:
     """The stored events, and the changes that one transaction will make to them."""
 
     def __init__(
-        self,
-        events_by_id: Mapping[str, StoredEvent],
-        now_s: float,
-        plan_time: float,
-        calendar: Calendar | None = None,
+        self, events_by_id: Mapping[str, StoredEvent], now_s: float, plan_time: float, calendar: Calendar
     ) -> None:
         self.events = dict(events_by_id)
         self.changed_ids: set[str] = set()
         self.now_s = now_s
         self._plan_time = plan_time
-        self._calendar = calendar or Calendar()
+        self._calendar = calendar
 
     @property
     def is_full(self) -> bool:

@@ -25,7 +25,7 @@ MISSING_DATA_AFTER_S = 30.0
 
 
 def advance(
-    world: World, service: ServiceKey, plan: ServicePlan | None, *, overrides_locked: bool = False
+    world: World, service: ServiceKey, plan: ServicePlan | None, *, overrides_locked: bool
 ) -> RolloutRecord | None:
     """Return the record to store for a service: the stored one if nothing is due, or None to delete it.
 

@@ -8,11 +8,11 @@ from gtm.model.world import World
 from gtm.policy.analysis.lockouts import served_lockouts
 from gtm.routing.inputs.service import ServiceInputs
 from gtm.routing.single_active.candidates import leader_candidates
-from gtm.routing.single_active.commands import move_command, switchover_command
+from gtm.routing.single_active.commands import move_command
 from gtm.routing.single_active.following import passing_clusters
 
 
-def describe_active(service: ServiceInputs, world: World | None = None) -> Iterator[tuple[str, str]]:
+def describe_active(service: ServiceInputs, world: World) -> Iterator[tuple[str, str]]:
     """Yield the subject and the text of each line. Other services have none."""
     mode, key = service.spec.routing.single_active, str(service.key)
     if mode is None:
@@ -25,7 +25,7 @@ def describe_active(service: ServiceInputs, world: World | None = None) -> Itera
             yield key, "gateways use no endpoint that fails the check, even where a route below fails open"
     if service.spec.targets or service.spec.headless:
         yield key, "DNS cannot fence: open connections and cached answers can still reach a passive cluster"
-    lockouts = served_lockouts(world, [key]) if world else []
+    lockouts = served_lockouts(world, [key])
     for name, report in service.report_by_cluster.items():
         for endpoint in report.failing:
             yield name, f"{endpoint.address} port {endpoint.port} is unhealthy: {endpoint.reason}"
@@ -43,9 +43,9 @@ def describe_active(service: ServiceInputs, world: World | None = None) -> Itera
         yield name, "; ".join(filter(None, facts))
 
 
-def _describe_record(service: ServiceInputs, world: World | None) -> str:
+def _describe_record(service: ServiceInputs, world: World) -> str:
     record = service.active_record
-    command = f"`{move_command(world, service.key) if world else switchover_command(service.key)}`"
+    command = f"`{move_command(world, service.key)}`"
     if record is not None and record.switchover is not None:
         if plan := record.switchover.recovery_plan:
             return f"the recovery plan {plan} is moving it to {record.switchover.target}"

@@ -24,6 +24,7 @@ from gtm.control.timeline.recorder import TimelineRecorder
 from gtm.control.timeline.storage import EVENTS, HEAD, TimelineReader
 from gtm.control.writes import audit_log, audit_store
 from gtm.drill.records import State, state_key
+from gtm.model.calendar import Calendar
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.impairment import Impairment, ImpairmentState
 from gtm.model.ledger import ClusterLedger, OutOfRotation, ServiceLedger, Withdrawal
@@ -265,7 +266,7 @@ async def test_a_manager_with_an_older_state_records_nothing(managers):
 @pytest.mark.parametrize("text_length", [1, 500])
 async def test_many_applies_stay_within_the_limits_and_leave_the_failover(managers, text_length):
     await managers.see(FAILED)
-    draft = TimelineUpdate({}, 2000, 2000)
+    draft = TimelineUpdate({}, 2000, 2000, Calendar())
     for number in range(MAX_EVENTS + 20 if text_length == 1 else 120):
         steps = [f"{step} {'x' * text_length}" for step in range(1 if text_length == 1 else MAX_STEPS)]
         draft.save(draft.event(str(number), EventKind.APPLY, 2000), 2000 + number, steps)

@@ -9,6 +9,7 @@ from gtm.installer.incident_baseline import FleetIncidentStatus, PreUpgradeIncid
 from gtm.model.document import Witness
 from gtm.model.report import ClusterProfile
 from gtm.model.world import World
+from gtm.routing.compute import compute_plan
 from gtm.store import keys
 from gtm.store.fold import restore_world
 from tests.support.gateway_world import cluster_document
@@ -25,8 +26,9 @@ def orphaned(members, facts, *, witness=False, reports=False):
         documents.append(Witness.model_validate({"metadata": {"name": "ap-witness"}, "spec": spec}))
     records = {keys.document(document.key): document for document in documents}
     records |= {keys.profile("ap"): ClusterProfile()} if reports else {}
+    world = restore_world(World(), records)
     found = etcd_incidents(
-        restore_world(World(), records), LocalProcessHealth(etcd_voters=members.split(), **facts)
+        world, LocalProcessHealth(etcd_voters=members.split(), **facts), compute_plan(world)[0]
     )
     return [incident for incident in found if incident.kind == "etcd-member-orphaned"]
 

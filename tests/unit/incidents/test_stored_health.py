@@ -67,6 +67,17 @@ def test_the_doctor_marks_stored_health(is_connected):
     assert {"(last known)" in risk.what for risk in risks if risk.rule == "health"} == {not is_connected}
 
 
+@pytest.mark.parametrize("is_connected", [True, False])
+def test_the_doctor_advises_a_switchover_only_while_etcd_is_reachable(is_connected):
+    world, _ = troubled_fleet()
+    risks = find_risks(
+        DoctorInput(world=world, now_s=world.clock, heartbeat_s=1, etcd_connected=is_connected)
+    )
+    advice = " ".join(risk.remedy for risk in risks if risk.rule == "health")
+    assert ("gtm switchover" in advice) == is_connected
+    assert ("restore etcd first" in advice.lower()) != is_connected
+
+
 def test_a_disconnected_gateway_is_marked():
     world = fleet().evolve(gateways=Map(eu=Map(gw=GatewayStatus(connected=False))))
     assert "last known" in gateway_views(world, {}, etcd_connected=False)[0]["why"]

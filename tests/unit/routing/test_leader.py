@@ -54,7 +54,7 @@ def answered(plan):
 
 def incidents(world):
     plan = compute_plan(world)[0]
-    return [*leader_incidents(world, plan), *single_active_incidents(world, plan)]
+    return [*leader_incidents(world, plan), *single_active_incidents(world, plan, is_etcd_connected=True)]
 
 
 @pytest.fixture
