@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Finds the policies whose conditions on the caller deny callers at their first gateway. Pure."""
 
-import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from functools import cache
+from functools import cache, partial
 from typing import NamedTuple
 
 from gtm.model.caller_checks import (
@@ -31,6 +30,7 @@ from gtm.model.security import (
     RequestAttribute,
     ServiceSecurity,
 )
+from gtm.model.syntax.re2 import matches_whole
 from gtm.model.workload_identity import WorkloadTrust, checks_of, names_gateway, replace_checks
 from gtm.policy.analysis.all_routes import translate_all_routes
 from gtm.policy.closed_access.record import ClosedAccess
@@ -198,7 +198,7 @@ def _for_public_hosts(security: ServiceSecurity, service: GlobalService) -> Serv
     def bind(check: AttributeMatch, _: bool) -> AccessCondition:
         if check.header_or_claim_path != (":authority",) or check.match_type != "regex":
             return check
-        matches = re.compile(check.match_value).fullmatch
+        matches = partial(matches_whole, check.match_value)
         is_internal = any(map(matches, service.inner_hosts)) and not any(map(matches, service.spec.hosts))
         return NEVER if is_internal else check
 

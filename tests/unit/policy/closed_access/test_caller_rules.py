@@ -78,6 +78,13 @@ def test_a_rule_against_a_gateway_is_reported_for_its_external_clients():
     assert causes(*manifests, hosts=["db.example.com"]) == ["client-gateway"]
 
 
+@pytest.mark.parametrize("hosts", [["db.example.com"], ["*.example.com"], ["db.*"]])
+def test_a_rule_against_a_public_host_is_not_reported(hosts):
+    spec = {"action": "DENY", "rules": [{"to": [{"operation": {"hosts": hosts}}]}]}
+    deny = manifest("security.istio.io/v1", "AuthorizationPolicy", spec, "deny")
+    assert causes(deny, hosts=["db.example.com"]) == []
+
+
 def test_a_route_from_a_private_port_brings_local_callers_to_a_public_one():
     documents, _ = load_documents("\n---\n".join([service_policy("db", RANGE), tcp_route("old", "db")]))
     db = service_document("shop/db", ["db.example.com"], protocol="TCP", port=5432, request=None)
