@@ -25,7 +25,7 @@ from gtm.policy.translate.authorization import (
     security_of,
     selects_ingress_gateway,
 )
-from gtm.policy.translate.canaries import canary_origins
+from gtm.policy.translate.canaries import canary_origins, split_services
 from gtm.policy.translate.document_set import DocumentSet
 from gtm.policy.translate.service_routes import TranslatedRoutes
 from gtm.policy.translate.sidecar_ingress import ports_in_rules
@@ -57,13 +57,14 @@ def find_newly_guarded_endpoints(resources: DocumentSet) -> Iterator[ClosedAcces
             message += " once their agents are upgraded"
         else:
             continue
+        guarded = {service.service for service in services}.difference(affected)
         yield ClosedAccess(
             cause="endpoint-labels",
             resource=policy,
             field_path="spec",
             message=message,
             fix=_REVIEW,
-            services=_with_callers(affected, routes()) if affected else (),
+            services=_with_callers(affected, routes(), guarded) if affected else (),
         )
 
 
@@ -90,7 +91,8 @@ def find_guarded_canaries(resources: DocumentSet) -> Iterator[ClosedAccess]:
     for key in sorted(services.keys() & routes.http_routes.keys()):
         own_hosts = (*services[key].inner_hosts, *services[key].spec.hosts)
         for canary, origins in canary_origins(routes.http_routes[key], key, own_hosts, 0).items():
-            own = {policy.key for policy in index.of(services[canary])} if canary in services else set()
+            unlabelled = index.of(_with_groups(services[canary], ())) if canary in services else ()
+            own = {policy.key for policy in unlabelled}
             for origin in (services[each] for each, _ in origins if each in services):
                 for policy in index.of(origin):
                     if policy.key not in own and _may_predate_upgrade(resources, policy, canary):
@@ -156,11 +158,15 @@ def _effect(
     policy: SecurityPolicy, service: GlobalService, groups: Iterable[EndpointGroup]
 ) -> list[ServiceSecurity]:
     """Return what one policy requires at each port, if the service has only these groups of endpoints."""
-    if isinstance(service, ReportedService):
-        service = service.model_copy(update={"endpoint_groups": tuple(groups)})
     policies = [policy] if isinstance(policy, AuthorizationPolicy) else []
     authentications = [policy] if isinstance(policy, RequestAuthentication) else []
-    return [security_of(port, policies, authentications) for port in service.by_port()]
+    return [security_of(port, policies, authentications) for port in _with_groups(service, groups).by_port()]
+
+
+def _with_groups(service: GlobalService, groups: Iterable[EndpointGroup]) -> GlobalService:
+    if isinstance(service, ReportedService):
+        return service.model_copy(update={"endpoint_groups": tuple(groups)})
+    return service
 
 
 def _is_uneven(policy: SecurityPolicy, service: ReportedService) -> bool:
@@ -179,14 +185,20 @@ def _routed_subsets(service: GlobalService, routes: TranslatedRoutes) -> set[str
     return {target.subset for rule in rules for target in rule.destinations if target.service == key}
 
 
-def _with_callers(services: Collection[ServiceKey], routes: TranslatedRoutes) -> tuple[ServiceKey, ...]:
-    """Add the services that route to these, because a denied call counts under the name that was dialled."""
+def _with_callers(
+    services: Collection[ServiceKey], routes: TranslatedRoutes, guarded: Collection[ServiceKey] = ()
+) -> tuple[ServiceKey, ...]:
+    """Add the services that route to these, because a denied call counts under the name that was dialled.
+
+    The splits of the `guarded` services do not count, because their canaries get the policy without labels.
+    """
     callers = (
         key
         for key, groups in routes.http_routes.items()
         for group in groups
         for rule in group.rules
         if any(target.service in services for target in rule.destinations)
+        and not (key in guarded and split_services([target.service for target in rule.destinations]))
     )
     return tuple(sorted({*services, *callers}))
 

@@ -6,8 +6,10 @@ import pytest
 from gtm.model.ids import ServiceKey
 from gtm.model.report import ServiceReport
 from gtm.policy.analysis.rules import analyze
+from gtm.policy.closed_access.report import unaccepted_closed_access
 from gtm.policy.load import load_documents
-from gtm.policy.translate.document_set import GatewayUse
+from gtm.policy.translate.document_set import GatewayUse, build_document_set
+from gtm.policy.translate.endpoint_groups import with_gateway_use
 from tests.support.endpoint_labels import (
     accepting,
     labelled_report,
@@ -27,7 +29,7 @@ UNLABELLED, WRITTEN_AT = ServiceReport(), 5
 SPLIT = routes("pay", to("pay", "pay-canary"))
 
 
-def findings(*manifests, **reports):
+def fleet(*manifests, **reports):
     documents = [
         cluster_document("eu", "eu.test"),
         service_document("shop/pay", ["pay.example.com"]),
@@ -35,7 +37,12 @@ def findings(*manifests, **reports):
         *load_documents("\n---\n".join(manifests))[0],
     ]
     by_service = {ServiceKey("shop", name.replace("_", "-")): {"eu": each} for name, each in reports.items()}
-    found = analyze(documents, {}, GatewayUse(reports=by_service, written_at=lambda _: WRITTEN_AT))
+    return documents, GatewayUse(reports=by_service, written_at=lambda _: WRITTEN_AT)
+
+
+def findings(*manifests, **reports):
+    documents, use = fleet(*manifests, **reports)
+    found = analyze(documents, {}, use)
     return [str(each) for each in found if each.document.startswith("AuthorizationPolicy")]
 
 
@@ -74,6 +81,16 @@ def test_a_canary_is_reported_if_it_predates_the_upgrade():
     assert causes(BY_APP, SPLIT, pay_canary=labelled_report({}, unknown_until=9)) == ["canary-policies"]
     assert causes(BY_APP, SPLIT, pay_canary=labelled_report({})) == []
     assert causes(BY_APP, routes("pay", to("pay-canary")), pay_canary=UNLABELLED) == []
+
+
+def test_the_denials_of_a_split_keep_their_cause_once_the_canarys_labels_are_known():
+    """An operator who accepted `canary-policies` must get no incident for the same calls."""
+    documents, use = fleet(BY_APP, SPLIT, pay_canary=labelled_report(V2, unknown_until=9))
+    found = unaccepted_closed_access(with_gateway_use(build_document_set(documents), use))
+    assert {closed.cause: [key.name for key in closed.services] for closed in found} == {
+        "canary-policies": ["pay", "pay-canary"],
+        "endpoint-labels": ["pay-canary"],
+    }
 
 
 def test_a_policy_for_some_endpoints_is_reported_unless_routes_keep_them_apart():
