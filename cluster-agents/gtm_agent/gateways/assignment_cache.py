@@ -33,7 +33,9 @@ class AssignmentCache:
     """Stores the assignment and the cluster's region in one directory."""
 
     def __init__(self, directory: Path) -> None:
-        self._file = SavedFile(directory / FILE_NAME, _encode, _decode, checksum=True)
+        self._file: SavedFile[tuple[XdsSnapshot, str]] = SavedFile(
+            directory / FILE_NAME, _encode, _decode, checksum=True
+        )
 
     def save(self, assignment: XdsSnapshot, region: str) -> None:
         """Write and sync the file. This blocks and can raise OSError."""

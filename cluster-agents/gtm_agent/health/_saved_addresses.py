@@ -13,7 +13,7 @@ class SavedAddresses:
     def __init__(self, path: Path | None) -> None:
         self._file = json_file(path, dict[str, tuple[str, ...]]) if path else None
         self._unsaved = asyncio.Event()
-        self.by_name = (self._file.load() if self._file else None) or {}
+        self.by_name: dict[str, tuple[str, ...]] = (self._file.load() if self._file else None) or {}
 
     def get(self, name: str) -> tuple[str, ...]:
         return self.by_name.get(name, ())
