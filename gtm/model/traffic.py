@@ -254,6 +254,8 @@ class HttpRoutingRule:
     missing_destination_status: int = 503
     session: Session | None = None
     mesh_route: MeshRoute | None = None
+    split: tuple[ServiceKey, ...] = ()
+    """The services of the release that the rule belongs to, in order, including those at weight 0."""
 
     @property
     def responds_with_error(self) -> bool:

@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from gtm.control.writes.bystanders import NAME, without_bystanders, words_of
 from gtm.control.writes.proposed_state import changes_behavior, only_services, states_around
+from gtm.control.writes.site_rules import check_lost_regions
 from gtm.model.document import DestinationRule, Document, EnvoyFilter, GlobalService
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE
 from gtm.model.ids import DocumentKey, ServiceKey
@@ -104,7 +105,7 @@ def _dropped_restrictions(
 
 
 def deletion_errors(world: World, keys_to_delete: Collection[DocumentKey]) -> list[str]:
-    findings = check_gateway_config(world, (), keys_to_delete)
+    findings = (*check_gateway_config(world, (), keys_to_delete), *check_lost_regions(world, keys_to_delete))
     return [str(finding) for finding in findings if finding.severity is Severity.ERROR]
 
 

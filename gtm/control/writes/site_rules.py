@@ -4,12 +4,14 @@
 A gap that the stored resources already have stays a warning. So does a gap that only a site's removal opens.
 """
 
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable, Iterator
 
 from gtm.model.document import Document
+from gtm.model.ids import DocumentKey
+from gtm.model.world import World
 from gtm.policy.closed_access.report import as_finding, unaccepted
 from gtm.policy.closed_access.site_rules import find_site_rule_gaps
-from gtm.policy.finding import Finding, Severity
+from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.document_set import build_document_set
 
 
@@ -27,3 +29,19 @@ def check_site_rules(stored: Iterable[Document], proposed: Iterable[Document]) -
     return [
         as_finding(gap, Severity.ERROR) for gap in gaps if (gap.resource.key, gap.message) not in existing
     ]
+
+
+def check_lost_regions(world: World, keys_to_delete: Collection[DocumentKey]) -> Iterator[Finding]:
+    """Reject the deletion of a Cluster whose targets stay, if only its region keeps traffic from them."""
+    deleted = {name: each for name, each in world.clusters().items() if each.key in keys_to_delete}
+    for service in world.global_services().values() if deleted else ():
+        policy = service.spec.routing.policy
+        if policy is None or service.key in keys_to_delete:
+            continue
+        for name in sorted(deleted.keys() & {target.cluster for target in service.spec.targets or ()}):
+            if policy.forbids(name, deleted[name].spec.locality.region) and not policy.forbids(name, ""):
+                message = (
+                    f"its targets in {service.service} would stay without a region, and get the traffic "
+                )
+                message += "that forbiddenRegions keeps from them"
+                yield finding_on(Severity.ERROR, deleted[name], "", message, "remove those targets first")

@@ -4,7 +4,7 @@
 Users do not write this type. gtm.policy.translate.endpoint_groups derives it from the agents' reports.
 """
 
-from typing import Self
+from typing import Self, cast
 
 from gtm.model.document.global_service import GlobalService
 from gtm.model.endpoint_labels import UNKNOWN_GROUP, EndpointGroup, Label
@@ -18,7 +18,9 @@ class ReportedService(GlobalService):
 
     @classmethod
     def of(cls, service: GlobalService, groups: tuple[EndpointGroup, ...]) -> Self:
-        return cls.model_construct(service.model_fields_set, **vars(service), endpoint_groups=groups)
+        return cast(
+            "Self", cls.model_construct(service.model_fields_set, **vars(service), endpoint_groups=groups)
+        )
 
     def with_labels(self, labels: frozenset[Label]) -> Self:
         """Return the service with only the groups that may have these labels, or with all if none has."""

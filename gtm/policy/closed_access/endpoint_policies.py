@@ -89,14 +89,12 @@ def find_guarded_canaries(resources: DocumentSet) -> Iterator[ClosedAccess]:
     services = {service.service: service for service in resources.proxied}
     found = defaultdict[DocumentKey, dict[ServiceKey, set[ServiceKey]]](lambda: defaultdict(set))
     for key in sorted(services.keys() & routes.http_routes.keys()):
-        own_hosts = (*services[key].inner_hosts, *services[key].spec.hosts)
-        for canary, origins in canary_origins(routes.http_routes[key], key, own_hosts, 0).items():
+        for canary, origin in _canaries_of(services[key], routes):
             unlabelled = index.of(_with_groups(services[canary], ())) if canary in services else ()
             own = {policy.key for policy in unlabelled}
-            for origin in (services[each] for each, _ in origins if each in services):
-                for policy in index.of(origin):
-                    if policy.key not in own and _may_predate_upgrade(resources, policy, canary):
-                        found[policy.key][canary].add(key)
+            for policy in index.of(services[origin]) if origin in services else ():
+                if policy.key not in own and _may_predate_upgrade(resources, policy, canary):
+                    found[policy.key][canary].add(key)
     for policy in (policy for policy in policies if policy.key in found):
         canaries = found[policy.key]
         yield ClosedAccess(
@@ -145,6 +143,19 @@ def find_mixed_endpoints(resources: DocumentSet) -> Iterator[ClosedAccess]:
                 fix="route HTTP requests to subsets that it selects wholly or not at all, or select all",
                 services=_with_callers(mixed, routes),
             )
+
+
+def _canaries_of(service: GlobalService, routes: TranslatedRoutes) -> set[tuple[ServiceKey, ServiceKey]]:
+    """Return each canary in a service's rules with each service that it is split from."""
+    own_hosts = {*service.inner_hosts, *service.spec.hosts}
+    return {
+        (canary, origin)
+        for group in routes.http_routes[service.service]
+        for called in {service.service if host in own_hosts else None for host in group.hosts}
+        for rule in group.rules
+        for origin in canary_origins(rule.split, called)
+        for canary in rule.split
+    }
 
 
 def _restricting(resources: DocumentSet) -> list[SecurityPolicy]:

@@ -1,75 +1,84 @@
 # SPDX-License-Identifier: Apache-2.0
 """Recognises the routes of a canary release: a split by weight within one namespace. Pure."""
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Sequence
+from typing import NamedTuple
 
 from gtm.model.document.istio.http_route import HttpMatchPart, HttpRoutePart
 from gtm.model.ids import ServiceKey
-from gtm.model.traffic import HostRules
 from gtm.policy.index.hosts import HostIndex
 
+Split = tuple[ServiceKey, ...]
+"""The services of a split, in the route's order."""
 
-def split_services(destinations: Sequence[ServiceKey | None]) -> frozenset[ServiceKey]:
+
+class RouteOutline(NamedTuple):
+    """The parts of an HTTP route that show whether it belongs to a release."""
+
+    destinations: Sequence[ServiceKey | None]
+    matches: Sequence[tuple[object, bool]]
+    """For each match, its path or None for all paths, and whether it tests a header."""
+
+
+def split_services(destinations: Sequence[ServiceKey | None]) -> Split:
     """Return the services of a split, or none if there is one destination or several namespaces.
 
     A destination counts at weight 0 and before its service exists, because every release starts that way.
     """
-    keys = frozenset(key for key in destinations if key is not None)
-    return keys if len(destinations) > 1 and len({key.namespace for key in keys}) == 1 else frozenset()
+    keys = tuple(dict.fromkeys(key for key in destinations if key is not None))
+    return keys if len(destinations) > 1 and len({key.namespace for key in keys}) == 1 else ()
 
 
-def canary_origins(
-    groups: Iterable[HostRules], called: ServiceKey, own_hosts: Collection[str], called_port_id: int
-) -> dict[ServiceKey, list[tuple[ServiceKey, int]]]:
-    """Return the canaries in a service's rules, each with the services and port IDs that it is split from.
+def canary_origins(split: Split, called: ServiceKey | None) -> tuple[ServiceKey, ...]:
+    """Return the services that a split is from. `called` is the owner of the requested host, if it has one.
 
-    A split on one of the service's own hosts is from that service. A split that omits the called service, or
-    that is on another host, is from its first destination.
+    A split that omits that service is also from its first destination.
     """
-    origins: dict[ServiceKey, dict[tuple[ServiceKey, int], None]] = {}
-    for group in groups:
-        is_own_host = not group.hosts.isdisjoint(own_hosts)
-        for rule in group.rules:
-            split = split_services([destination.service for destination in rule.destinations])
-            if not split:
-                continue
-            sources = (
-                [(called, called_port_id)] if is_own_host and min(split).namespace == called.namespace else []
-            )
-            first = rule.destinations[0]
-            if first.service is not None and not (is_own_host and called in split):
-                sources.append((first.service, first.port.for_caller_port(called_port_id).number))
-            for key in sorted(split):
-                origins.setdefault(key, {}).update((source, None) for source in sources if source[0] != key)
-    return {key: list(sources) for key, sources in origins.items() if sources}
+    if not split:
+        return ()
+    if called is None or called.namespace != split[0].namespace:
+        return (split[0],)
+    return (called,) if called in split else (called, split[0])
 
 
-def http_canaries(
-    routes: Sequence[HttpRoutePart], namespace: str, host_index: HostIndex
-) -> list[frozenset[ServiceKey]]:
-    """Return for each route of a VirtualService the services of its own split, or of one that it adds to."""
-    splits = [
-        split_services([host_index.find(target.destination.host, namespace) for target in route.route])
-        for route in routes
-    ]
+def outline_route(route: HttpRoutePart, namespace: str, host_index: HostIndex) -> RouteOutline:
+    return RouteOutline(
+        [host_index.find(target.destination.host, namespace) for target in route.route],
+        [(match.uri, bool(match.headers)) for match in route.match or (HttpMatchPart(),)],
+    )
+
+
+def http_splits(routes: Sequence[RouteOutline]) -> list[Split]:
+    """Return for each route of a resource the services of its own split, or of those that it adds to."""
+    splits = [split_services(route.destinations) for route in routes]
     releases = [(route, keys) for route, keys in zip(routes, splits, strict=True) if keys]
+
+    def joined_by(route: RouteOutline) -> Split:
+        joined = (
+            keys for split, keys in releases if route.destinations[0] in keys and _adds_to(route, split)
+        )
+        return tuple(dict.fromkeys(key for keys in joined for key in keys))
+
     return [
-        frozenset().union(*(keys for split, keys in releases if _adds_to(route, split)))
-        if len(route.route) == 1
-        else own
+        joined_by(route) if len(route.destinations) == 1 else own
         for route, own in zip(routes, splits, strict=True)
     ]
 
 
-def _adds_to(route: HttpRoutePart, split: HttpRoutePart) -> bool:
+def between_services(route: RouteOutline, split: Split) -> Split:
+    """Return the split unless it is between subsets of one service, which all have its policies."""
+    return split if len(split) > 1 or None in route.destinations else ()
+
+
+def _adds_to(route: RouteOutline, split: RouteOutline) -> bool:
     """Return whether a route picks a side of a split by header, and has no path of its own.
 
     Flagger's A/B test puts the headers on the split, and sends all other requests to the primary.
     Argo Rollouts' `setHeaderRoute` adds a route to the canary that matches only headers.
     """
-    paths = [match.uri for match in split.match or (HttpMatchPart(),)]
-    is_split_by_header = any(match.headers for match in split.match)
+    paths = [path for path, _ in split.matches]
+    is_split_by_header = any(has_headers for _, has_headers in split.matches)
     return all(
-        match.uri in (None, *paths) if match.headers else is_split_by_header and match.uri in paths
-        for match in route.match or (HttpMatchPart(),)
+        path in (None, *paths) if has_headers else is_split_by_header and path in paths
+        for path, has_headers in route.matches
     )

@@ -8,6 +8,7 @@ headers, more query parameters, and age. A VirtualService for the same host over
 import hashlib
 import re
 from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import replace
 from typing import NamedTuple
 
 from gtm.model.document import GRPCRoute, HTTPRoute
@@ -50,10 +51,12 @@ from gtm.model.traffic import (
 )
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.hosts import SCHEME_PORTS, HostIndex, host_breadth, hosts_of
+from gtm.policy.translate.canaries import RouteOutline, between_services, http_splits
 from gtm.policy.translate.virtual_service_owners import NO_OWNERS, VirtualServiceHostOwners
 
 HttpOrGrpcRoute = HTTPRoute | GRPCRoute
 HttpOrGrpcRulePart = HttpRouteRulePart | GrpcRouteRulePart
+_ALL_PATHS = (TextMatch("prefix", "/"), TextMatch("segments", "/"))
 _ANY_NAME = "[^/]+"
 """A regex for any gRPC service or method name."""
 _RETRY_BEFORE_SENT = ("connect-failure", "refused-stream", "reset-before-request")
@@ -185,9 +188,18 @@ def translate_route(
 ) -> Iterator[HttpRoutingRule]:
     """Translate a route into one rule per match."""
     rules: Sequence[HttpOrGrpcRulePart] = document.spec.rules
-    for index, rule in enumerate(rules):
-        for path, match in _translate_rule_matches(rule, scope):
-            yield _rule(document, index, path, match, host_index)
+    matches = [list(_translate_rule_matches(rule, scope)) for rule in rules]
+    outlines = [
+        RouteOutline(
+            [host_index.resolve_backend(document, backend) for backend in rule.backend_refs],
+            [(None if match.path in _ALL_PATHS else match.path, bool(match.headers)) for _, match in own],
+        )
+        for rule, own in zip(rules, matches, strict=True)
+    ]
+    for index, split in enumerate(map(between_services, outlines, http_splits(outlines), strict=True)):
+        for path, match in matches[index]:
+            translated = _rule(document, index, path, match, host_index)
+            yield replace(translated, split=split) if split else translated
 
 
 def precedence(rule: HttpRoutingRule) -> tuple[int, int, int, int, int]:

@@ -48,7 +48,7 @@ def _rules(
     internal = _internal_ports(document, services)
     public = public_ports(document, host_index, services)
     backends = [host_index.resolve_backend(document, each) for each in document.spec.rules[0].backend_refs]
-    mesh_route = MeshRoute(document.key, split_services(backends))
+    mesh_route = MeshRoute(document.key, frozenset(split_services(backends)))
     for key, port in dict.fromkeys([*internal, *public]):
         service_port = next(candidate for candidate in services[key].spec.ports if candidate.port == port)
         yield (

@@ -55,7 +55,7 @@ from gtm.model.traffic import (
 )
 from gtm.policy.incremental.memo import Memo
 from gtm.policy.index.hosts import MESH, SCHEME_PORTS, HostIndex
-from gtm.policy.translate.canaries import http_canaries
+from gtm.policy.translate.canaries import between_services, http_splits, outline_route
 from gtm.policy.translate.virtual_service_owners import VirtualServiceHostOwners, assign_host_owners
 
 _PREFIX = "%PREFIX()%"
@@ -199,7 +199,8 @@ def translate_virtual_service(
     """Translate a VirtualService's routes for one of its services. Skip routes that can never match."""
     namespace = document.metadata.namespace or ""
     rules = []
-    canaries = http_canaries(document.spec.http, namespace, host_index)
+    outlines = [outline_route(route, namespace, host_index) for route in document.spec.http]
+    splits = http_splits(outlines)
     for index, route in enumerate(document.spec.http):
         name = f"{document.metadata.name}/{route.name or index}"
         translated = matches_of(route, document.spec.gateways, host_index.ports[service][0])
@@ -210,8 +211,9 @@ def translate_virtual_service(
         for is_scoped, group in groupby(zip(has_gateway, translated, strict=True), key=lambda pair: pair[0]):
             if matches := tuple(match for _, match in group if match is not None):
                 rule = _rule(name, route, matches, namespace, host_index)
-                mesh_route = None if is_scoped else MeshRoute(document.key, canaries[index])
-                rules.append(replace(rule, mesh_route=mesh_route))
+                mesh_route = None if is_scoped else MeshRoute(document.key, frozenset(splits[index]))
+                split = between_services(outlines[index], splits[index])
+                rules.append(replace(rule, mesh_route=mesh_route, split=split))
     return tuple(rules)
 
 

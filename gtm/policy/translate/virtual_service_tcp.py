@@ -143,7 +143,7 @@ def _translate_connection_routes(
                     source_cidr=match.source_subnet or "",
                     on_egress_listener=not gateways or MESH in gateways,
                     on_public_listener=set(gateways) != {MESH} and not is_withheld,
-                    mesh_route=None if has_gateway else MeshRoute(document.key, canaries),
+                    mesh_route=None if has_gateway else MeshRoute(document.key, frozenset(canaries)),
                 )
 
 

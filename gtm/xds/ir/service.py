@@ -4,6 +4,7 @@
 from collections.abc import Iterable
 from dataclasses import dataclass, replace
 from functools import reduce
+from typing import NamedTuple
 
 from gtm.model.connection_access import ConnectionAccess, connection_access
 from gtm.model.document.gateway_restrictions import ClientRestriction
@@ -19,8 +20,15 @@ from gtm.xds.ir.port import ServicePortConfig, ServiceTimeouts
 ServiceKeyAndPortId = tuple[ServiceKey, int]
 """A service and the `ServicePortConfig.id` of one of its ports."""
 
-PortIdAndEnvoyCluster = tuple[int, EnvoyClusterName]
-"""The `ServicePortConfig.id` that a caller has requested, and where a rule sends the request."""
+
+class CanaryRoute(NamedTuple):
+    """Requests that a split sends to one of its destinations."""
+
+    called_port_id: int
+    origins: tuple[ServiceKey, ...]
+    """The services that the split is from."""
+    envoy_cluster: EnvoyClusterName
+
 
 PortIdAndTargetPort = tuple[int, int]
 """A `ServicePortConfig.id`, and the port that gateways connect to."""
@@ -67,7 +75,7 @@ class DestinationServiceSettings:
     security_by_cluster: tuple[tuple[EnvoyClusterName, ServiceSecurity], ...] = ()
     """The request policies by Envoy cluster, for services whose ports or subsets differ. These override
     `security`."""
-    canary_security: tuple[tuple[PortIdAndEnvoyCluster, ServiceSecurity], ...] = ()
+    canary_security: tuple[tuple[CanaryRoute, ServiceSecurity], ...] = ()
     """The policies of each canary together with those that it inherits. These override both of the above."""
     mirror_security: tuple[tuple[ServiceKey, ServiceSecurity], ...] = ()
     """The request policies of the services that receive mirrored requests."""

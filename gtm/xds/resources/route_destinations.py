@@ -3,6 +3,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
+from itertools import product
 
 from gtm.model.connection_access import ConnectionAccess
 from gtm.model.document.istio.traffic_policy import ConsistentHashPart
@@ -10,8 +11,8 @@ from gtm.model.ids import ServiceKey
 from gtm.model.joint_security import joint_security
 from gtm.model.security import ServiceSecurity
 from gtm.policy.translate.canaries import canary_origins
-from gtm.xds.ir.port import ServiceTimeouts
-from gtm.xds.ir.service import DestinationServiceSettings, PortIdAndEnvoyCluster, Service, ServiceKeyAndPortId
+from gtm.xds.ir.port import ServicePortConfig, ServiceTimeouts
+from gtm.xds.ir.service import CanaryRoute, DestinationServiceSettings, Service, ServiceKeyAndPortId
 from gtm.xds.resources import names
 
 _NO_SECURITY = ServiceSecurity()
@@ -78,22 +79,36 @@ def _security_by_cluster(destination_services: Iterable[Service]) -> Iterator[tu
 
 def _canary_security(
     service: Service, all_services: Mapping[ServiceKey, Service]
-) -> Iterator[tuple[PortIdAndEnvoyCluster, ServiceSecurity]]:
+) -> Iterator[tuple[CanaryRoute, ServiceSecurity]]:
     """Yield the policies of each canary that inherits some, for every port and subset that it has."""
-    for called_port in service.ports:
-        origins = canary_origins(called_port.http_routes, service.key, service.hosts.domains, called_port.id)
-        for key, originals in origins.items():
+    callers = (service.key, None) if service.hosts.attached else (service.key,)
+    canaries = dict.fromkeys(
+        (canary_origins(rule.split, called), destination.service)
+        for rule in service.http_rules
+        for destination in (rule.destinations if rule.split else ())
+        for called in callers
+    )
+    for origins, key in canaries:
+        originals = [all_services[each] for each in origins if each != key and each in all_services]
+        if key is None or not any(
+            port.security.requests.has_any_policy for each in originals for port in each.ports
+        ):
+            continue
+        for called_port, port in product(service.ports, all_services[key].ports):
             inherited = [
-                port.security.requests
-                for original, port_id in originals
-                for port in all_services[original].ports
-                if port.id == port_id
+                _policies_at(each, called_port if each.key == service.key else port) for each in originals
             ]
-            for port in all_services[key].ports if any(each.has_any_policy for each in inherited) else ():
-                for subset in ("", *port.backend.subset_names):
-                    security = joint_security([port.security.requests_to(subset), *inherited])
-                    if security != port.security.requests_to(subset):
-                        yield (called_port.id, names.egress_cluster(key, subset, port.id)), security
+            for subset in ("", *port.backend.subset_names):
+                security = joint_security([port.security.requests_to(subset), *inherited])
+                if security != port.security.requests_to(subset):
+                    cluster = names.egress_cluster(key, subset, port.id)
+                    yield CanaryRoute(called_port.id, origins, cluster), security
+
+
+def _policies_at(service: Service, port: ServicePortConfig) -> ServiceSecurity:
+    """Return the request policies of the service's port with the same number, or else of its first port."""
+    same = (each for each in service.ports if each.number == port.number)
+    return next(same, service.ports[0]).security.requests
 
 
 def _consistent_hashes(destination_services: Iterable[Service]) -> Iterator[tuple[str, ConsistentHashPart]]:

@@ -19,6 +19,7 @@ from tests.support.endpoint_labels import (
     version_subsets,
 )
 from tests.support.gateway_world import route, service_document
+from tests.support.tcp_identity import manifest
 
 pytestmark = [pytest.mark.integration, pytest.mark.asyncio(loop_scope="module")]
 
@@ -57,7 +58,7 @@ async def deploy(mesh, *manifests, pay=(V1, V2), canary=None, reports=None):
     await apply(mesh, "\n---\n".join(manifests))
 
 
-async def verdicts(mesh, *requests, service="pay"):
+async def verdicts(mesh, *requests, service="pay", is_public=True):
     """Return the status of each request. It must be the same at each listener, and for each destination."""
     results = [set() for _ in requests]
     async with keep_alive_session() as session:
@@ -66,7 +67,7 @@ async def verdicts(mesh, *requests, service="pay"):
             mesh.publish(routes=dict.fromkeys(mesh.fleet.exports, everywhere))
             await mesh.settle()
             hosts = {"egress": f"{service}.shop.global"}
-            if service == "pay":
+            if is_public:
                 hosts["public"] = "pay.example.com"
             for found, request in zip(results, requests, strict=True):
                 for side, host in [*hosts.items()] * 8:
@@ -148,7 +149,36 @@ async def test_a_canary_needs_the_token_that_its_service_needs(mesh, stable, can
     await deploy(mesh, *policies, split, canary=canary)
     requests = [get("/", to, token) for to in ("", "canary") for token in (None, TWO.token(), ONE.token())]
     assert await verdicts(mesh, *requests) == [403, 401, 200] * 2
-    assert await verdicts(mesh, get(), service="pay-canary") == [403 if canary == (V2, V2) else 200]
+    assert await verdicts(mesh, get(), service="pay-canary", is_public=False) == [
+        403 if canary == (V2, V2) else 200
+    ]
+
+
+@pytest.mark.parametrize("kind", ["VirtualService", "HTTPRoute"])
+async def test_a_canary_keeps_the_policies_at_full_weight_and_only_in_its_split(mesh, kind):
+    weights = {"pay": 0, "pay-canary": 100}
+    split = {"route": [{"destination": {"host": host}, "weight": weight} for host, weight in weights.items()]}
+    other = to("pay-canary", match=[{"uri": {"prefix": "/other"}}])
+    resource = routes("pay", other, to("pay-canary", header="canary"), split)
+    if kind == "HTTPRoute":
+        backends = [{"name": name, "port": 80, "weight": weight} for name, weight in weights.items()]
+        matches = {"path": {"value": "/other"}}, {"headers": [{"name": "x-to", "value": "canary"}]}
+        rules = [
+            *({"matches": [each], "backendRefs": backends[1:]} for each in matches),
+            {"backendRefs": backends},
+        ]
+        spec = {"parentRefs": [{"kind": "Service", "group": "", "name": "pay"}], "rules": rules}
+        resource = manifest("gateway.networking.k8s.io/v1", kind, spec, "pay")
+    await deploy(mesh, selecting("admin", {"app": "pay"}, "DENY", operation(paths=["*/admin"])), resource)
+    requests = get(), get("/admin"), get("/admin", "canary"), get("/other/admin")
+    assert await verdicts(mesh, *requests, is_public=False) == [200, 403, 403, 200]
+
+
+async def test_the_subsets_of_another_service_are_no_canaries(mesh):
+    split = version_subsets("pay-canary", "v1", "v2"), routes("pay", to("pay-canary/v1", "pay-canary/v2"))
+    labels = {"version": "v1"}, {"version": "v2"}
+    await deploy(mesh, selecting("admin", {"app": "pay"}, "DENY", ADMIN), *split, canary=labels)
+    assert await verdicts(mesh, get("/admin"), is_public=False) == [200]
 
 
 async def test_a_canary_keeps_its_own_policies_and_does_not_pass_them_on(mesh):

@@ -1,8 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Rules about sites in Git and in deletions, through the real API."""
 
+import pytest
 import yaml
 
+from gtm.model.errors import GtmError
 from gtm.policy.closed_access.site_rules import FUTURE_SITES_ANNOTATION
 from tests.support.fleet_api import memory_api
 from tests.unit.control.writes.test_site_rules import SITES, web, zone
@@ -24,9 +26,11 @@ async def test_sync_rejects_only_the_object_that_forbids_an_unknown_site():
         assert await fleet.port("web") == 80
 
 
-async def test_deleting_the_cluster_of_a_forbidden_target_warns_and_is_not_blocked():
+async def test_a_forbidden_site_can_be_deleted_but_not_its_region_alone():
     manifests = yaml.safe_dump_all([zone(), *SITES, web(forbiddenRegions=["us"])])
+    deletion = {"documents": [("Cluster", "", "nyc")]}
     async with memory_api(manifests) as (client, _):
-        response = await client.delete("documents", {"documents": [("Cluster", "", "nyc")]})
-        assert response["deleted"] == ["Cluster/nyc"]
-        assert any("nyc has no region" in finding for finding in response["findings"])
+        with pytest.raises(GtmError, match="remove those targets first"):
+            await client.delete("documents", deletion)
+        await client.post("documents", {"text": yaml.safe_dump(web("fra", forbiddenRegions=["us"]))})
+        assert (await client.delete("documents", deletion))["deleted"] == ["Cluster/nyc"]

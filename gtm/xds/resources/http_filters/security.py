@@ -17,7 +17,7 @@ from gtm.model.ids import ServiceKey
 from gtm.model.security import ServiceSecurity
 from gtm.model.workload_identity import WorkloadTrust
 from gtm.xds.ir.port import ServicePortConfig
-from gtm.xds.ir.service import Service
+from gtm.xds.ir.service import CanaryRoute, Service
 from gtm.xds.resources import names
 from gtm.xds.resources.http_filters import first_gateway, jwt_authn_rbac
 from gtm.xds.resources.http_filters.feature import (
@@ -35,6 +35,7 @@ from gtm.xds.resources.http_filters.rbac_rewrites import (
 )
 from gtm.xds.resources.names import ListenerName
 from gtm.xds.resources.route import route_actions
+from gtm.xds.resources.route.canary_marks import origins_of
 
 _NO_SECURITY = ServiceSecurity()
 
@@ -63,7 +64,9 @@ def _needs_report(context: HostContext, envoy_cluster_name: str) -> bool:
     destination = names.service_of(envoy_cluster_name)
     mirror_security = dict(context.service.destinations.mirror_security).get(destination, _NO_SECURITY)
     security = _destination_security(context, destination, envoy_cluster_name)
-    return needs_first_gateway(security) or needs_first_gateway(mirror_security)
+    canaries = context.service.destinations.canary_security
+    inherited = (each for route, each in canaries if route.envoy_cluster == envoy_cluster_name)
+    return any(map(needs_first_gateway, (security, mirror_security, *inherited)))
 
 
 def _secure_ingress_host(
@@ -89,8 +92,9 @@ def _secure_outbound_host(host: route_components_pb2.VirtualHost, context: HostC
     host_security = outbound_security(context)
     jwt_authn_rbac.apply_security(host, host_security)
     if not has_uniform_security(context.service):
-        for cluster, target, rewrite in _route_targets(host):
-            route_security = outbound_security(context, names.service_of(cluster), rewrite, cluster)
+        for cluster, route, target in _route_targets(host):
+            rewrite, destination = request_rewrite_of(route, target), names.service_of(cluster)
+            route_security = outbound_security(context, destination, rewrite, cluster, origins_of(route))
             if route_security != host_security:
                 jwt_authn_rbac.override_route_security(target, route_security, host_security, rewrite)
                 jwt_authn_rbac.enable_jwt_filter(host, route_security)
@@ -104,13 +108,13 @@ def _secure_outbound_host(host: route_components_pb2.VirtualHost, context: HostC
 
 def _route_targets(
     host: route_components_pb2.VirtualHost,
-) -> Iterator[tuple[str, RouteOrWeightedCluster, RequestRewrite]]:
-    """Yield the cluster name, the route or weighted cluster, and the request changes of each route target."""
+) -> Iterator[tuple[str, route_components_pb2.Route, RouteOrWeightedCluster]]:
+    """Yield the cluster name, the route, and the route or weighted cluster of each route target."""
     for route in host.routes:
         if route.route.cluster:
-            yield route.route.cluster, route, request_rewrite_of(route, route)
+            yield route.route.cluster, route, route
         for weighted_cluster in route.route.weighted_clusters.clusters:
-            yield weighted_cluster.name, weighted_cluster, request_rewrite_of(route, weighted_cluster)
+            yield weighted_cluster.name, route, weighted_cluster
 
 
 def has_security_policy(service: Service, port: ServicePortConfig) -> bool:
@@ -140,13 +144,16 @@ def outbound_security(
     destination: ServiceKey | None = None,
     rewrite: RequestRewrite = UNCHANGED,
     envoy_cluster_name: str = "",
+    split_origins: tuple[ServiceKey, ...] = (),
 ) -> ServiceSecurity:
     """Return the policies that the egress or public listener enforces on requests to a service.
 
-    `destination` defaults to the virtual host's own service. `rewrite` and `envoy_cluster_name` describe the
-    route.
+    `destination` defaults to the virtual host's own service. The other arguments describe the route.
     """
     security = _destination_security(context, destination, envoy_cluster_name)
+    if split_origins:
+        canary = CanaryRoute(context.port.id, split_origins, envoy_cluster_name)
+        security = dict(context.service.destinations.canary_security).get(canary, security)
     if context.listener is ListenerName.PUBLIC:
         gateway_security = for_service_tokens(context.port.security.ingress_gateway, security)
         security = with_own_claims(security, gateway_security)
@@ -205,9 +212,6 @@ def _destination_security(
 ) -> ServiceSecurity:
     """Return a destination's policies as they are written, before any listener adapts them."""
     service, own_security = context.service, context.port.security.requests
-    for key, security in service.destinations.canary_security:
-        if key == (context.port.id, envoy_cluster_name):
-            return security
     for name, security in service.destinations.security_by_cluster:
         if name == envoy_cluster_name:
             return security

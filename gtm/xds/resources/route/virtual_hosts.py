@@ -26,6 +26,7 @@ from gtm.model.traffic import (
     Match,
     TextMatch,
 )
+from gtm.policy.translate.canaries import canary_origins
 from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import ROUTE, Resource, resource_from_bytes
@@ -46,6 +47,7 @@ from gtm.xds.resources.names import (
 )
 from gtm.xds.resources.proto import as_field, boolean
 from gtm.xds.resources.route import error_routes, loops, retry_policy, route_actions, skipped_rules
+from gtm.xds.resources.route.canary_marks import mark_origins
 from gtm.xds.resources.route.domain_matchers import AuthorityMatchers, select_domains
 from gtm.xds.resources.route.restricted_hosts import restrict_clients
 
@@ -440,6 +442,8 @@ def _add_rule_routes(
         timeouts = service.route_timeouts(port, resolved)
         host_owner = None if context.is_attached_host else service.key
         route_actions.set_route_destinations(template, rule, resolved, host_owner)
+        if rule.split and service.destinations.canary_security:
+            mark_origins(template, canary_origins(rule.split, host_owner))
         timeout_s = timeouts.request_s if rule.timeout_s is None else rule.timeout_s
         retry_policy.set_route_timeouts(template.route, timeout_s, timeouts.idle_s)
         if rule.session is not None:

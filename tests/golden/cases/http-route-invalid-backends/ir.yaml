@@ -25,3 +25,5 @@ shop/web:
               value: /
           missing_destination_status: 500
           name: web/0
+          split:
+          - shop/web
