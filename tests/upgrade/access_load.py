@@ -3,7 +3,6 @@
 
 import asyncio
 import itertools
-import ssl
 from collections import Counter
 from collections.abc import AsyncIterator
 from contextlib import AsyncExitStack, asynccontextmanager, closing, suppress
@@ -16,18 +15,18 @@ from yarl import URL
 
 from gtm.runtime.waiting import cancel_and_wait
 from tests.support.waiting import until
-from tests.upgrade.access_cases import EGRESS, LISTED, PUBLIC, UNLISTED, Call
+from tests.upgrade.access_cases import EGRESS, FORGED_CALLER, INGRESS, LISTED, PUBLIC, UNLISTED, Call
 from tests.upgrade.fleet import Fleet
 from tests.upgrade.load import REQUEST_S
 from tests.upgrade.release import DEADLINE_S
 
 _PAUSE_S = 0.02
-_HTTP_SERVERS = ("web", "rpc", "admin", "cart", "blog", "tls")
+_HTTP_SERVERS = ("web", "rpc", "admin")
 
 
 async def _respond(name: str, request: web.BaseRequest) -> web.Response:
-    if name == "web" and request.path in ("/cart", "/blog"):
-        return web.Response(status=404)
+    if request.path == "/forged" and FORGED_CALLER not in request.headers.values():
+        return web.Response(status=400)
     if request.path == "/token" and "Authorization" not in request.headers:
         return web.Response(status=401)
     return web.Response(text=name)
@@ -40,18 +39,14 @@ async def _greet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> 
 
 
 @asynccontextmanager
-async def servers(fleet: Fleet) -> AsyncIterator[dict[str, int]]:
+async def servers() -> AsyncIterator[dict[str, int]]:
     """Run servers that respond with their names, and yield their ports."""
-    identity, tls = fleet.identities / "agent-eu" / "public", ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-    tls.load_cert_chain(identity / "svid.pem", identity / "key.pem")
     async with AsyncExitStack() as stack:
         started = {"tcp": await asyncio.start_server(_greet, "127.0.0.1")}
         for name in _HTTP_SERVERS:
             server = web.Server(partial(_respond, name), access_log=None)
             stack.push_async_callback(server.shutdown)
-            started[name] = await asyncio.get_running_loop().create_server(
-                server, "127.0.0.1", ssl=tls if name == "tls" else None
-            )
+            started[name] = await asyncio.get_running_loop().create_server(server, "127.0.0.1")
         for each in started.values():
             stack.callback(each.close)
         yield {name: each.sockets[0].getsockname()[1] for name, each in started.items()}
@@ -78,7 +73,8 @@ class Probe:
 
     def __str__(self) -> str:
         call, verdict = self.call, "got through" if self.got_through else f"failed: {self.outcome}"
-        return f"{call.host}{call.path} from {call.source} at {self.gateway} {call.listener} {verdict}"
+        request = " ".join([call.host + call.path, *(name for name, _ in call.headers)])
+        return f"{request} from {call.source} at {self.gateway} {call.listener} {verdict}"
 
 
 class AccessLoad:
@@ -97,9 +93,9 @@ class AccessLoad:
     async def running(self) -> AsyncIterator[None]:
         async with AsyncExitStack() as stack, asyncio.TaskGroup() as tasks, AsyncExitStack() as callers:
             sessions = {}
-            for listener, source in itertools.product((PUBLIC, EGRESS), (LISTED, UNLISTED)):
+            for listener, source in itertools.product((PUBLIC, EGRESS, INGRESS), (LISTED, UNLISTED)):
                 # Local callers keep their connections. Each external request comes from a new visitor.
-                connector = aiohttp.TCPConnector(force_close=listener == PUBLIC, local_addr=(source, 0))
+                connector = aiohttp.TCPConnector(force_close=listener != EGRESS, local_addr=(source, 0))
                 session = await stack.enter_async_context(aiohttp.ClientSession(connector=connector))
                 session._retry_connection = False
                 sessions[listener, source] = session
@@ -145,7 +141,7 @@ class AccessLoad:
 async def _get(session: aiohttp.ClientSession, gateway: dict, call: Call) -> str:
     is_public = call.listener == PUBLIC
     url = f"{'https' if is_public else 'http'}://{gateway['address']}:{gateway[call.listener]}{call.path}"
-    headers = {"Host": call.host} | ({"Authorization": f"Bearer {call.token}"} if call.token else {})
+    headers = [("Host", call.host), *call.headers]
     # The lab's certificates name only the lab's own hosts.
     tls = {"ssl": False, "server_hostname": call.host.partition(":")[0]} if is_public else {}
     async with session.get(URL(url, encoded=True), headers=headers, **tls) as response:

@@ -8,7 +8,6 @@ Each resource exists twice. The one in an `-early` namespace has its fix before 
 import json
 import re
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -35,8 +34,8 @@ _BLAMES_EARLY = re.compile(r'-early[\w-]*/\w+(: |")')
 
 
 async def test_an_upgrade_closes_only_unsafe_access_and_each_incidents_fix_works(tmp_path):
-    async with old_fleet(tmp_path, old_release()) as fleet, servers(fleet) as ports:
-        early, late, repaired = build_cases(ports, fleet.identities / "public-anchors.pem")
+    async with old_fleet(tmp_path, old_release()) as fleet, servers() as ports:
+        early, late, repaired = build_cases(ports)
         await fleet.gtm(fleet.old, "apply", "-f", "-", stdin=zone_manifest("192.0.2.1", "apps"))
         await apply(fleet, fleet.old, [*early, *late])
         fleet.export("eu", *(export for case in (*early, *late) for export in case.exports))
@@ -63,13 +62,13 @@ async def test_an_upgrade_closes_only_unsafe_access_and_each_incidents_fix_works
         assert not load.violations, "\n".join(f"{text} ({count})" for text, count in load.violations.items())
 
 
-def build_cases(ports: dict[str, int], trust_bundle: Path) -> tuple[list[Case], list[Case], list[Case]]:
+def build_cases(ports: dict[str, int]) -> tuple[list[Case], list[Case], list[Case]]:
     """Return the early cases, the late ones, and the late ones with their fixes."""
     early, late, repaired = [], [], []
     for build in BUILDERS:
         name = build.__name__.replace("_", "-")
-        early.append(Case(f"{name}-early", True, ports, free_port(), trust_bundle))
-        late.append(Case(f"{name}-late", False, ports, free_port(), trust_bundle))
+        early.append(Case(f"{name}-early", True, ports, free_port()))
+        late.append(Case(f"{name}-late", False, ports, free_port()))
         repaired.append(replace(late[-1], is_fixed=True, resources=[], exports=[], calls=[]))
         for cases in (early, late, repaired):
             build(cases[-1])
@@ -118,11 +117,20 @@ async def replace_each_process(fleet: Fleet, load: AccessLoad) -> None:
         load.stage = f"upgrade {name}"
         await restart(fleet, name, CURRENT)
         await check_stage(fleet, load)
+        if all(fleet.releases[manager] is CURRENT for manager in fleet.managers):
+            keep_closed(load)
     for cluster in fleet.clusters.values():
         for gateway in cluster["gateways"]:
             load.stage = f"upgrade {gateway['name']}"
             await restart_gateway(fleet, load, gateway, await new_bootstrap(fleet, cluster, gateway))
             await check_stage(fleet, load)
+
+
+def keep_closed(load: AccessLoad) -> None:
+    """Once no agent can follow an old manager, no restart may open the access that has closed."""
+    for probe in load.probes:
+        if not (probe.got_through or probe.access[AFTER]):
+            probe.allowed = frozenset({False})
 
 
 async def check_stage(fleet: Fleet, load: AccessLoad) -> None:
@@ -157,7 +165,11 @@ async def check_analysis(fleet: Fleet, load: AccessLoad, unfixed: list[Case]) ->
     """This release's CLI checks the old fleet."""
     ran = await fleet.gtm(CURRENT, "analyze", "--live", "-o", "json", codes=range(10))
     findings = [json.dumps(finding) for finding in ran.json()]
-    for problem in find_report_problems(findings, unfixed, "finding"):
+    errors = [json.dumps(finding) for finding in ran.json() if finding["severity"] == "error"]
+    for problem in (
+        *find_report_problems(findings, unfixed, "finding"),
+        *find_report_problems(errors, [case for case in unfixed if case.is_new], "error"),
+    ):
         load.report(problem)
 
 
