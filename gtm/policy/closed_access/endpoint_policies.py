@@ -124,7 +124,7 @@ def find_mixed_endpoints(resources: DocumentSet) -> Iterator[ClosedAccess]:
     if not uneven:
         return
     routes, rules = translate_all_routes(resources), index_rules_by_host(resources.destination_rules)
-    for policy in policies:
+    for policy, selected in index.subjects_by_item(resources.proxied):
         mixed = []
         for service in uneven.get(policy.key, ()):
             subsets = {
@@ -134,6 +134,7 @@ def find_mixed_endpoints(resources: DocumentSet) -> Iterator[ClosedAccess]:
             if any(_is_uneven(policy, service.with_labels(each)) for each in labels):
                 mixed.append(service.service)
         if mixed:
+            guarded = {service.service for service in selected}.difference(mixed)
             yield ClosedAccess(
                 cause="mixed-endpoints",
                 resource=policy,
@@ -141,7 +142,7 @@ def find_mixed_endpoints(resources: DocumentSet) -> Iterator[ClosedAccess]:
                 message=f"selects only some endpoints of {_names(mixed)}, but a request can reach any of "
                 "them, so every request must pass it",
                 fix="route HTTP requests to subsets that it selects wholly or not at all, or select all",
-                services=_with_callers(mixed, routes),
+                services=_with_callers(mixed, routes, guarded),
             )
 
 
@@ -197,11 +198,11 @@ def _routed_subsets(service: GlobalService, routes: TranslatedRoutes) -> set[str
 
 
 def _with_callers(
-    services: Collection[ServiceKey], routes: TranslatedRoutes, guarded: Collection[ServiceKey] = ()
+    services: Collection[ServiceKey], routes: TranslatedRoutes, guarded: Collection[ServiceKey]
 ) -> tuple[ServiceKey, ...]:
     """Add the services that route to these, because a denied call counts under the name that was dialled.
 
-    The splits of the `guarded` services do not count, because their canaries get the policy without labels.
+    The splits of the `guarded` services do not count, because the policy covers their canaries anyway.
     """
     callers = (
         key

@@ -83,11 +83,15 @@ def test_a_canary_is_reported_if_it_predates_the_upgrade():
     assert causes(BY_APP, routes("pay", to("pay-canary")), pay_canary=UNLABELLED) == []
 
 
+def services_by_cause(*manifests, **reports):
+    documents, use = fleet(*manifests, **reports)
+    found = unaccepted_closed_access(with_gateway_use(build_document_set(documents), use))
+    return {closed.cause: [key.name for key in closed.services] for closed in found}
+
+
 def test_the_denials_of_a_split_keep_their_cause_once_the_canarys_labels_are_known():
     """An operator who accepted `canary-policies` must get no incident for the same calls."""
-    documents, use = fleet(BY_APP, SPLIT, pay_canary=labelled_report(V2, unknown_until=9))
-    found = unaccepted_closed_access(with_gateway_use(build_document_set(documents), use))
-    assert {closed.cause: [key.name for key in closed.services] for closed in found} == {
+    assert services_by_cause(BY_APP, SPLIT, pay_canary=labelled_report(V2, unknown_until=9)) == {
         "canary-policies": ["pay", "pay-canary"],
         "endpoint-labels": ["pay-canary"],
     }
@@ -99,3 +103,15 @@ def test_a_policy_for_some_endpoints_is_reported_unless_routes_keep_them_apart()
     assert causes(policy, pay=report) == ["mixed-endpoints"]
     assert causes(policy, subsets, routes("pay", to("pay/v1", "pay/v2")), pay=report) == []
     assert causes(policy, subsets, routes("pay", to("pay/v1", "pay")), pay=report) == ["mixed-endpoints"]
+
+
+def test_the_denials_of_a_split_are_not_blamed_on_its_mixed_destination():
+    """Flagger relabels the stable pods in its own cluster only."""
+    report = labelled_report({"app": "pay"}, {"app": "pay-primary"})
+    assert services_by_cause(BY_APP, SPLIT, pay_canary=report) == {"mixed-endpoints": ["pay-canary"]}
+    unsplit = routes("pay", to("pay-canary"))
+    assert services_by_cause(BY_APP, unsplit, pay_canary=report)["mixed-endpoints"] == ["pay", "pay-canary"]
+
+
+def test_the_labels_of_a_global_service_select_all_its_endpoints():
+    assert findings(BY_APP, pay=labelled_report({"app": "pay"}, {"app": "pay-primary"})) == []
