@@ -8,7 +8,7 @@ import tempfile
 import time
 from pathlib import Path
 
-from tests.access.generate import generate
+from tests.access.generate.configurations import generate
 from tests.access.judge import Trial, violations
 from tests.access.model import Configuration
 from tests.access.report import render_report

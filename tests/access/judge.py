@@ -2,10 +2,10 @@
 """Compares the results of a call, before and after the failover, with the oracle."""
 
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 
 from tests.access.model import Application, Call, Configuration, Expectation, Result
-from tests.access.oracle import expect
+from tests.access.oracle.calls import expect
 
 _DENIALS = {0, 400, 401, 403, 404}
 
@@ -32,7 +32,7 @@ def violations(trial: Trial) -> list[str]:
         for kind in _differences(trial.expected(cluster), result)
     ]
     before, after = (
-        {replace(delivery, cluster="") for delivery in result.deliveries} or result.status
+        {(each.service, each.port, each.path) for each in result.deliveries} or result.status
         for result in (trial.before, trial.after)
     )
     if before != after and not found and not trial.expected("eu").may_vary:
@@ -57,6 +57,7 @@ def _differences(expected: Expectation, result: Result) -> Iterator[str]:
             continue
         if result.status != 200:
             yield "wrong status"
-        for name in ("cluster", "path", "token"):
+        correct = [each for each in correct if each.version == delivery.version] or correct
+        for name in ("cluster", "version", "path", "token", "headers", "forgeries"):
             if getattr(delivery, name) not in {getattr(each, name) for each in correct}:
                 yield f"wrong {name}"

@@ -6,8 +6,11 @@ from collections.abc import Iterator
 from typing import Any
 
 from tests.access.model import (
+    CANARY_HEADER,
+    CLAIM_HEADER,
     GROUPS_CLAIM,
     ISSUER,
+    ROLE_HEADER,
     Application,
     Condition,
     Configuration,
@@ -18,6 +21,8 @@ from tests.access.model import (
 )
 
 Manifest = dict[str, Any]
+Keys = dict[str, str]
+"""The JWKS of each issuer."""
 
 _API_GROUPS = {
     "GlobalService": "gtm.internal/v1alpha1",
@@ -25,6 +30,7 @@ _API_GROUPS = {
     "AuthorizationPolicy": "security.istio.io/v1",
     "RequestAuthentication": "security.istio.io/v1",
     "VirtualService": "networking.istio.io/v1",
+    "DestinationRule": "networking.istio.io/v1",
     "HTTPRoute": "gateway.networking.k8s.io/v1",
     "Gateway": "gateway.networking.k8s.io/v1",
 }
@@ -32,14 +38,14 @@ _OPERATION_FIELDS = {"hosts", "methods", "paths", "ports"}
 _INGRESS_GATEWAY = {"istio": "ingressgateway"}
 
 
-def render(configuration: Configuration, applications: tuple[Application, ...], jwks: str) -> str:
+def render(configuration: Configuration, applications: tuple[Application, ...], jwks: Keys) -> str:
     """Return the fleet-wide resources and those of these applications, as one YAML stream."""
     manifests = []
     if configuration.identity != "none":
         spec = {"enforce": configuration.identity == "enforced"}
         manifests.append(_manifest("WorkloadIdentity", "", "default", spec))
     if configuration.gateway_jwt:
-        spec = _authentication(_INGRESS_GATEWAY, configuration.gateway_jwt, jwks)
+        spec = _authentication(_INGRESS_GATEWAY, ISSUER, configuration.gateway_jwt, jwks)
         manifests.append(_manifest("RequestAuthentication", "istio-system", "edge", spec))
     for index, policy in enumerate(configuration.gateway_policies):
         spec = _policy(policy, _INGRESS_GATEWAY)
@@ -54,15 +60,20 @@ def _manifest(kind: str, namespace: str, name: str, spec: Manifest, **metadata: 
     return {"apiVersion": _API_GROUPS[kind], "kind": kind, "metadata": metadata, "spec": spec}
 
 
-def _application(application: Application, jwks: str) -> Iterator[Manifest]:
+def _application(application: Application, jwks: Keys) -> Iterator[Manifest]:
     for service in application.services:
         yield _service(service)
-        if service.jwt:
-            spec = _authentication({"app": service.name}, service.jwt, jwks)
-            yield _manifest("RequestAuthentication", service.namespace, service.name, spec)
+        if service.subsets:
+            subsets = [{"name": each, "labels": {"version": each}} for each in service.subsets]
+            spec = {"host": service.name, "subsets": subsets}
+            yield _manifest("DestinationRule", service.namespace, service.name, spec)
+    for index, each in enumerate(application.authentications):
+        spec = _authentication(dict(each.selector), each.issuer, each.forwarding, jwks)
+        spec["jwtRules"][0]["outputClaimToHeaders"] = [{"header": CLAIM_HEADER, "claim": "sub"}]
+        yield _manifest("RequestAuthentication", each.namespace, f"t{index}", spec)
     for namespace, policies in application.policies.items():
         for index, policy in enumerate(policies):
-            spec = _policy(policy, {"app": policy.app} if policy.app else {})
+            spec = _policy(policy, dict(policy.selector))
             yield _manifest("AuthorizationPolicy", namespace, f"p{index}", spec)
     for route in application.routes:
         yield from _http_routes(route) if route.kind == "HTTPRoute" else [_virtual_service(route)]
@@ -77,11 +88,12 @@ def _service(service: Service) -> Manifest:
     spec = {"hosts": [service.public_host] * service.has_hosts, "ports": ports}
     marked = ",".join(str(port.number) for port in service.ports if port.marked)
     annotations = {"gtm.internal/public-ports": marked} if marked else {}
-    return _manifest("GlobalService", service.namespace, service.name, spec, annotations=annotations)
+    metadata = {"annotations": annotations, "labels": dict(service.labels)}
+    return _manifest("GlobalService", service.namespace, service.name, spec, **metadata)
 
 
-def _authentication(labels: dict[str, str], forwarding: str, jwks: str) -> Manifest:
-    rule: Manifest = {"issuer": ISSUER, "jwks": jwks}
+def _authentication(labels: dict[str, str], issuer: str, forwarding: str, jwks: Keys) -> Manifest:
+    rule: Manifest = {"issuer": issuer, "jwks": jwks[issuer]}
     if forwarding != "unset":
         rule["forwardOriginalToken"] = forwarding == "true"
     return {"selector": {"matchLabels": labels}, "jwtRules": [rule]}
@@ -95,7 +107,7 @@ def _policy(policy: Policy, labels: dict[str, str]) -> Manifest:
 def _rule(conditions: tuple[Condition, ...]) -> Manifest:
     source, operation, when = {}, {}, []
     for each in conditions:
-        if each.field == GROUPS_CLAIM:
+        if each.field in {GROUPS_CLAIM, ROLE_HEADER}:
             when.append({"key": each.field, "notValues" if each.negated else "values": each.values})
         else:
             name = f"not{each.field[0].upper()}{each.field[1:]}" if each.negated else each.field
@@ -112,24 +124,30 @@ def _virtual_service(route: Route) -> Manifest:
     def rule(each: RouteRule) -> Manifest:
         destinations = [
             {
-                "destination": {"host": to.service.internal_host, "port": {"number": to.port}},
+                "destination": {"host": to.service.internal_host, "port": {"number": to.port}}
+                | ({"subset": to.subset} if to.subset else {}),
                 "weight": to.weight,
             }
             for to in each.destinations
         ]
-        match = {"match": [{"uri": {"prefix": each.prefix}}]} if each.prefix else {}
+        conditions = {"uri": {"prefix": each.prefix}} if each.prefix else {}
+        if each.needs_header:
+            conditions["headers"] = {CANARY_HEADER[0]: {"exact": CANARY_HEADER[1]}}
+        match = {"match": [conditions]} if conditions else {}
         return match | ({"rewrite": {"uri": each.rewrite}} if each.rewrite else {}) | {"route": destinations}
 
-    spec = {"hosts": [route.service.name], route.protocol.lower(): [rule(each) for each in route.rules]}
+    host = route.unowned_host or route.service.name
+    spec = {"hosts": [host], route.protocol.lower(): [rule(each) for each in route.rules]}
     spec |= {"gateways": route.gateways} if route.gateways else {}
-    return _manifest("VirtualService", route.service.namespace, route.service.name, spec)
+    return _manifest("VirtualService", route.service.namespace, host.partition(".")[0], spec)
 
 
 def _http_routes(route: Route) -> Iterator[Manifest]:
     def rule(each: RouteRule) -> Manifest:
         path = {"type": "ReplacePrefixMatch", "replacePrefixMatch": each.rewrite}
+        headers = [{"name": CANARY_HEADER[0], "value": CANARY_HEADER[1]}] * each.needs_header
         return {
-            "matches": [{"path": {"type": "PathPrefix", "value": each.prefix or "/"}}],
+            "matches": [{"path": {"type": "PathPrefix", "value": each.prefix or "/"}, "headers": headers}],
             "filters": [{"type": "URLRewrite", "urlRewrite": {"path": path}}] if each.rewrite else [],
             "backendRefs": [
                 {"name": to.service.name, "port": to.port, "weight": to.weight} for to in each.destinations

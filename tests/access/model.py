@@ -5,10 +5,20 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 ISSUER = "https://login.example.com"
+SECOND_ISSUER = "https://partner.example.com"
+CLUSTERS = ("eu", "us")
 LISTED_RANGE = "198.51.100.0/24"
 """The range that both clusters list as private."""
 GROUPS_CLAIM = "request.auth.claims[groups]"
-GROUPS_BY_USER = {"ann": ["admins", "staff"], "bob": ["staff"]}
+GROUPS_BY_USER = {"ann": ["admins", "staff"], "bob": ["staff"], "eve": ["admins"]}
+ISSUER_BY_USER = {"ann": ISSUER, "bob": ISSUER, "eve": SECOND_ISSUER}
+ROLE_HEADER = "request.headers[x-user-role]"
+CLAIM_HEADER = "x-jwt-user"
+"""The header to which a service's RequestAuthentication writes a claim."""
+CANARY_HEADER = ("x-canary", "yes")
+
+Pairs = tuple[tuple[str, str], ...]
+"""Labels or headers."""
 
 Identity = Literal["none", "migration", "enforced"]
 Forwarding = Literal["unset", "true", "false"]
@@ -34,11 +44,21 @@ class Condition:
 
 @dataclass(frozen=True)
 class Policy:
-    """An AuthorizationPolicy. Without `app`, it covers its whole namespace."""
+    """An AuthorizationPolicy. Without a selector, it covers its whole namespace."""
 
     action: Literal["ALLOW", "DENY"]
     rules: tuple[tuple[Condition, ...], ...]
-    app: str = ""
+    selector: Pairs = ()
+
+
+@dataclass(frozen=True)
+class Authentication:
+    """A RequestAuthentication with one rule."""
+
+    namespace: str
+    selector: Pairs
+    issuer: str
+    forwarding: Forwarding
 
 
 @dataclass(frozen=True)
@@ -49,14 +69,29 @@ class Port:
 
 
 @dataclass(frozen=True)
+class Endpoint:
+    """A pod. It serves each port of its service at that number plus `port_offset`."""
+
+    cluster: str
+    labels: Pairs = ()
+    port_offset: int = 0
+
+    @property
+    def version(self) -> str:
+        return dict(self.labels).get("version", "")
+
+
+@dataclass(frozen=True)
 class Service:
-    """A GlobalService. It has a RequestAuthentication if `jwt` is set."""
+    """A GlobalService and its endpoints. Each subset selects the label `version` with the subset's name."""
 
     namespace: str
     name: str
     ports: tuple[Port, ...]
     has_hosts: bool = False
-    jwt: Forwarding | None = None
+    endpoints: tuple[Endpoint, ...] = tuple(map(Endpoint, CLUSTERS))
+    labels: Pairs = ()
+    subsets: tuple[str, ...] = ()
 
     @property
     def key(self) -> str:
@@ -76,24 +111,32 @@ class Destination:
     service: Service
     port: int
     weight: int = 100
+    subset: str = ""
 
 
 @dataclass(frozen=True)
 class RouteRule:
+    """With `needs_header`, the rule matches only requests with `CANARY_HEADER`."""
+
     destinations: tuple[Destination, ...]
     prefix: str = ""
     rewrite: str = ""
+    needs_header: bool = False
 
 
 @dataclass(frozen=True)
 class Route:
-    """A route for a service. `gateways` can hold "mesh" and "public", which is a Gateway."""
+    """A route for a service. `gateways` can hold "mesh" and "public", which is a Gateway.
+
+    With `unowned_host`, the route is for that host instead, and `service` is its first destination.
+    """
 
     kind: Literal["VirtualService", "HTTPRoute"]
     service: Service
     protocol: Literal["HTTP", "TCP"]
     gateways: tuple[str, ...]
     rules: tuple[RouteRule, ...]
+    unowned_host: str = ""
 
 
 @dataclass(frozen=True)
@@ -101,7 +144,8 @@ class Call:
     """A request or a TCP connection to one cluster's gateway.
 
     `account` is the "namespace/name" in the caller's certificate. `token` is a user, "expired" or "unsigned".
-    With `spoofs`, the caller also sends the headers that gateways send to each other.
+    `host` is the plain name, and `authority` is the Host header as the caller spells it.
+    With `spoofs`, the caller forges the headers that gtm vouches for, with that character for each hyphen.
     """
 
     cluster: str
@@ -115,7 +159,9 @@ class Call:
     path: str = ""
     token: str = ""
     forwarded_for: str = ""
-    spoofs: bool = False
+    spoofs: str = ""
+    authority: str = ""
+    headers: Pairs = ()
 
 
 @dataclass(frozen=True)
@@ -127,6 +173,7 @@ class Application:
     policies: dict[str, tuple[Policy, ...]]
     routes: tuple[Route, ...]
     calls: tuple[Call, ...] = ()
+    authentications: tuple[Authentication, ...] = ()
 
 
 @dataclass(frozen=True)
@@ -144,13 +191,19 @@ class Configuration:
 
 @dataclass(frozen=True)
 class Delivery:
-    """A call as a backend received it. `token` is the caller's own, or empty."""
+    """A call as a backend received it. `token` is the caller's own, or empty.
+
+    `headers` are those of `Call.headers` that arrived, and `forgeries` names the spoofed headers that did.
+    """
 
     service: str
     port: int
     cluster: str
     path: str = ""
     token: str = ""
+    version: str = ""
+    headers: Pairs = ()
+    forgeries: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True)

@@ -6,16 +6,21 @@ import contextlib
 import subprocess
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import replace
-from ipaddress import ip_network
+from ipaddress import ip_address, ip_network
+from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 
+import msgspec
+
 from gtm.model.document import GlobalService
+from gtm.model.endpoint_labels import EndpointGroup, describe_groups
+from gtm.model.report import LocalityHealth, ServiceReport
 from gtm.policy.load import load_documents
-from tests.access.generate import SOURCES
+from tests.access.generate.calls import SOURCES
 from tests.access.judge import Trial
 from tests.access.manifests import render
-from tests.access.model import LISTED_RANGE, Configuration, Delivery, Result, trust_domain
+from tests.access.model import CLUSTERS, LISTED_RANGE, Configuration, Delivery, Result, Service, trust_domain
 from tests.access.traffic import Traffic
 from tests.integration.gateways.mesh import Mesh, Site
 from tests.support.envoy import eventually
@@ -23,8 +28,8 @@ from tests.support.gateway_world import Fleet, route
 from tests.support.network import own_network
 from tests.support.pki import LabPki, make_pki
 
-_CLUSTERS = ("eu", "us")
 _PARALLEL_CALLS = 8
+_FIRST_ENDPOINT = ip_address("127.62.0.1")
 _BEFORE = (route("eu", {"eu": 100}, ["us"]), route("us", {"eu": 100}, ["us"]))
 _AFTER = {
     "endpoints": (_BEFORE[0], route("us", {"us": 100})),
@@ -43,7 +48,7 @@ def callers_network() -> Iterator[None]:
 
 async def run(configuration: Configuration, directory: Path) -> list[Trial]:
     """Make every call while eu serves it, fail over to us, and make every call again."""
-    pki = make_pki(directory / "pki", _CLUSTERS)
+    pki = make_pki(directory / "pki", CLUSTERS)
     traffic = Traffic(pki, directory)
     calls = [(application, call) for application in configuration.applications for call in application.calls]
     async with _gateways(configuration, directory, pki, traffic) as mesh:
@@ -75,16 +80,19 @@ async def _gateways(
     documents, findings = load_documents(render(configuration, configuration.applications, traffic.jwks))
     assert [str(finding) for finding in findings if finding.severity == "error"] == []
     services = tuple(each for each in documents if isinstance(each, GlobalService))
-    sites = {name: Site(name, f"127.0.61.{i + 1}", pki, directory / name) for i, name in enumerate(_CLUSTERS)}
+    sites = {name: Site(name, f"127.0.61.{i + 1}", pki, directory / name) for i, name in enumerate(CLUSTERS)}
     keys = [str(each.service) for each in services]
+    generated = [service for application in configuration.applications for service in application.services]
+    addresses = (str(_FIRST_ENDPOINT + number) for number in count())
     fleet = Fleet(
         domains={name: trust_domain(name) for name in sites},
         bundles=pki.bundles(),
         gateways={name: (site.gateway,) for name, site in sites.items()},
         services=services,
         policies=tuple(each for each in documents if not isinstance(each, GlobalService)),
-        exports=dict.fromkeys(keys, _CLUSTERS),
+        exports=dict.fromkeys(keys, CLUSTERS),
         routes=dict.fromkeys(keys, _BEFORE),
+        reports={(each.key, name): _report(each, name) for each in generated for name in sites},
     )
     async with contextlib.AsyncExitStack() as stack:
         for site in sites.values():
@@ -93,8 +101,8 @@ async def _gateways(
                 private_ranges=(ip_network(LISTED_RANGE),),
                 public_trusted_hops=configuration.public_trusted_hops,
             )
-            for service in services:
-                await _add_endpoint(stack, site, service, traffic)
+            for service in generated:
+                await _add_endpoints(stack, site, service, traffic, addresses)
             await site.start_server()
             stack.push_async_callback(site.server.stop)
             site.fleet = fleet  # The site publishes when its Envoy has connected and named its extensions.
@@ -105,17 +113,36 @@ async def _gateways(
         yield Mesh(sites, fleet)
 
 
-async def _add_endpoint(
-    stack: contextlib.AsyncExitStack, site: Site, service: GlobalService, traffic: Traffic
+def _report(service: Service, cluster: str) -> ServiceReport:
+    """Return the agent's report. Endpoints without labels stand for an agent that reports no labels."""
+    endpoints = [each for each in service.endpoints if each.cluster == cluster]
+    report = ServiceReport(localities=(LocalityHealth(total=len(endpoints), healthy=len(endpoints)),))
+    groups = {
+        EndpointGroup(
+            frozenset(each.labels),
+            tuple((port.number, port.number + each.port_offset) for port in service.ports),
+        )
+        for each in endpoints
+        if each.labels
+    }
+    return msgspec.structs.replace(report, labels=describe_groups(groups, 0)) if groups else report
+
+
+async def _add_endpoints(
+    stack: contextlib.AsyncExitStack, site: Site, service: Service, traffic: Traffic, addresses: Iterator[str]
 ) -> None:
-    key, targets = str(service.service), {}
-    for port in service.spec.ports:
-        server = await traffic.start_backend(site.address, Delivery(key, port.port, site.name))
-        stack.callback(server.close)
-        targets[port.port] = server.sockets[0].getsockname()[1]
-    first = targets.pop(service.spec.ports[0].port)
-    site.backends[key] = [SimpleNamespace(name=key, address=site.address, port=first)]
-    site.further[key] = targets
+    for endpoint in (each for each in service.endpoints if each.cluster == site.name):
+        address = next(addresses)
+        own_ports = {port.number: port.number + endpoint.port_offset for port in service.ports}
+        for number, own_port in own_ports.items():
+            backend = Delivery(service.key, number, site.name, version=endpoint.version)
+            stack.callback((await traffic.start_backend(address, own_port, backend)).close)
+        first = own_ports.pop(service.ports[0].number)
+        site.backends.setdefault(service.key, []).append(
+            SimpleNamespace(name=address, address=address, port=first)
+        )
+        site.further[address] = own_ports
+        site.labels[address] = dict(endpoint.labels)
 
 
 async def _settle(mesh: Mesh) -> None:

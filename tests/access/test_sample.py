@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from tests.access.generate import generate
+from tests.access.generate.configurations import generate
 from tests.access.judge import violations
 from tests.access.report import render_report, summary
 from tests.access.runner import callers_network, run
@@ -21,7 +21,8 @@ async def test_the_gateways_agree_with_the_oracle(configuration, tmp_path):
 
     assert not any(map(violations, trials)), render_report(trials)
     counts = summary(trials)
-    for kind in ("HTTP external", "HTTP plaintext", "TCP plaintext"):
+    features = ("with a split", "with unequal pods", "with an odd host", "with odd headers", "with forgeries")
+    for kind in ("HTTP external", "HTTP plaintext", "TCP plaintext", *features):
         assert counts[kind, "admit"] > 0
         assert counts[kind, "deny"] > 0
     # The same results must fail against an oracle that does not know the policies.

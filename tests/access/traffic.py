@@ -3,6 +3,7 @@
 
 import asyncio
 import contextlib
+import re
 import ssl
 from collections import defaultdict
 from dataclasses import replace
@@ -11,8 +12,17 @@ from pathlib import Path
 
 from gtm.model.ids import ServiceKey
 from gtm.xds.resources.names import gateway_host, tcp_host
-from tests.access.generate import ACCOUNTS
-from tests.access.model import GROUPS_BY_USER, ISSUER, Call, Delivery, Result, trust_domain
+from tests.access.generate.calls import ACCOUNTS
+from tests.access.model import (
+    CLAIM_HEADER,
+    GROUPS_BY_USER,
+    ISSUER,
+    ISSUER_BY_USER,
+    Call,
+    Delivery,
+    Result,
+    trust_domain,
+)
 from tests.integration.gateways.mesh import Site
 from tests.integration.gateways.test_security import Issuer
 from tests.support.envoy import DEADLINE_S
@@ -26,12 +36,14 @@ class Traffic:
     """Sends calls, and records what the backends receive. A TCP call sends a request too, as its payload."""
 
     def __init__(self, pki: LabPki, directory: Path) -> None:
-        issuer = Issuer(ISSUER)
-        self.jwks = issuer.keys
+        issuers = {name: Issuer(name) for name in set(ISSUER_BY_USER.values())}
+        self.jwks = {name: issuer.keys for name, issuer in issuers.items()}
         self._tokens = {
-            user: issuer.token(sub=user, groups=groups) for user, groups in GROUPS_BY_USER.items()
+            user: issuers[ISSUER_BY_USER[user]].token(sub=user, groups=groups)
+            for user, groups in GROUPS_BY_USER.items()
         }
-        self._tokens |= {"expired": issuer.token(exp=1), "unsigned": Issuer(ISSUER).token()}
+        self._tokens |= {"expired": issuers[ISSUER].token(exp=1), "unsigned": Issuer(ISSUER).token()}
+        self._calls: dict[str, Call] = {}
         self._numbers = count()
         self._deliveries: defaultdict[str, list[Delivery]] = defaultdict(list)
         self._contexts: dict[tuple[str, str, str], ssl.SSLContext] = {}
@@ -44,24 +56,35 @@ class Traffic:
                     context = self._contexts[cluster, account, protocol] = client_context(file)
                     context.set_alpn_protocols([alpn])
 
-    async def start_backend(self, address: str, backend: Delivery) -> asyncio.Server:
-        """Listen for one port of one service in one cluster."""
+    async def start_backend(self, address: str, port: int, backend: Delivery) -> asyncio.Server:
+        """Listen for one port of one endpoint."""
         names = {f"Bearer {token}": name for name, token in self._tokens.items()}
 
         async def serve(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
             with contextlib.closing(writer), contextlib.suppress(OSError, asyncio.IncompleteReadError):
                 start, *lines = (await reader.readuntil(b"\r\n\r\n")).decode().rstrip().split("\r\n")
-                headers = dict(line.split(": ", 1) for line in lines)
-                token = headers.get("authorization", "")
-                delivery = replace(backend, path=start.split(" ")[1], token=names.get(token, token))
-                self._deliveries[headers["x-call"]].append(delivery)
+                fields = [
+                    (name.lower(), value) for name, _, value in (each.partition(": ") for each in lines)
+                ]
+                number, token = dict(fields)["x-call"], dict(fields).get("authorization", "")
+                call = self._calls[number]
+                sent = {name.lower() for name, _ in call.headers}
+                delivery = replace(
+                    backend,
+                    path=start.split(" ")[1],
+                    token=names.get(token, token),
+                    headers=tuple(sorted(each for each in fields if each[0] in sent)),
+                    forgeries=_forgeries(call, fields),
+                )
+                self._deliveries[number].append(delivery)
                 writer.write(_OK)
 
-        return await asyncio.start_server(serve, address, 0)
+        return await asyncio.start_server(serve, address, port)
 
     async def send(self, site: Site, call: Call) -> Result:
         """Make the call on a new connection."""
         number, status = str(next(self._numbers)), 0
+        self._calls[number] = call
         port, tls = site.ports[call.listener], {}
         is_tcp = call.port.protocol == "TCP"
         if call.account:
@@ -87,28 +110,48 @@ class Traffic:
         return Result(status, tuple(self._deliveries.pop(number, ())))
 
     def _request(self, call: Call, number: str) -> bytes:
-        port = "" if call.port == call.service.ports[0] else f":{call.port.number}"
-        headers = {"host": call.host + port, "content-length": "0", "x-call": number}
+        headers = {"host": call.authority, "content-length": "0", "x-call": number}
         if call.token:
             headers["authorization"] = f"Bearer {self._tokens[call.token]}"
         if call.forwarded_for:
             headers["x-forwarded-for"] = call.forwarded_for
-        if call.spoofs:
-            caller = f"spiffe://{trust_domain(call.cluster)}{_spiffe_path(ACCOUNTS[0])}"
-            headers |= {
-                "x-gtm-caller": caller,
-                "x-forwarded-client-cert": f"URI={caller}",
-                "x-gtm-source": f"eu;{_spiffe_path(ACCOUNTS[0])}",
-                "x-gtm-service": f"replica.{call.service.namespace}.global",
-                "x-gtm-subset": "9090",
-                "x-envoy-external-address": "127.0.0.8",
-                "x-envoy-original-path": "/public/a",
-            }
+        headers |= {name.replace("-", call.spoofs): value for name, value in _spoofed_headers(call).items()}
         lines = [
             f"{call.method} {call.path} HTTP/1.1",
-            *(f"{name}: {value}" for name, value in headers.items()),
+            *(f"{name}: {value}" for name, value in (*headers.items(), *call.headers)),
         ]
         return "\r\n".join([*lines, "", ""]).encode()
+
+
+def _spoofed_headers(call: Call) -> dict[str, str]:
+    """Return values that no gateway would write for this call, but that many policies admit."""
+    if not call.spoofs:
+        return {}
+    path = _spiffe_path(next(each for each in ACCOUNTS if each != call.account))
+    caller = f"spiffe://{trust_domain(call.cluster)}{path}"
+    headers = {
+        "x-gtm-caller": caller,
+        "x-forwarded-client-cert": f"URI={caller}",
+        "x-gtm-source": f"eu;{path}",
+        "x-gtm-partner-call": "forged",
+        "x-gtm-service": f"replica.{call.service.namespace}.global",
+        "x-gtm-subset": "9090",
+        "x-envoy-external-address": "127.0.0.7",
+        "x-envoy-original-path": "/public/a",
+        CLAIM_HEADER: "forged",
+    }
+    # With hyphens, these two are the caller's to send.
+    return headers | (
+        {} if call.spoofs == "-" else {"x-forwarded-for": "127.0.0.7", "x-request-id": "forged"}
+    )
+
+
+def _forgeries(call: Call, received: list[tuple[str, str]]) -> tuple[str, ...]:
+    """Return the spoofed headers that a WSGI application would read."""
+    spoofed = _spoofed_headers(call)
+    # A gateway writes this value itself for port 9090, so only its other spellings are forgeries.
+    readings = [(re.sub("[_.]", "-", name), value) for name, value in received if name != "x-gtm-subset"]
+    return tuple(sorted({name for name, value in readings if name in spoofed and spoofed[name] in value}))
 
 
 def _spiffe_path(account: str) -> str:
