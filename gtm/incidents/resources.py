@@ -17,7 +17,7 @@ from gtm.policy.analysis.site_orders import invalid_site_orders, site_orders_not
 from gtm.policy.closed_access.report import as_finding, unaccepted
 from gtm.policy.closed_access.site_rules import find_site_rule_gaps
 from gtm.policy.costs.callers import clusters_without_callers
-from gtm.policy.finding import Finding, Severity, finding_on, rule_id
+from gtm.policy.finding import Finding, Severity, rule_id
 from gtm.policy.translate.document_set import build_document_set
 from gtm.settings.validation_errors import suggest_name
 
@@ -30,13 +30,12 @@ def routing_findings(world: World) -> list[Finding]:
     keys = sorted(world.documents, key=lambda key: (world.created.get(key, 0), key))
     resources = build_document_set([world.documents[key] for key in keys])
     regions = known_regions(resources.clusters.values(), resources.client_maps)
-    policies = check_routing_policies(resources.services, resources.all_clusters, regions)
     orders = (*invalid_site_orders(resources), *site_orders_not_served(resources))
     return [
         # A host that was handed over goes where the administrator intends.
         *(finding for finding in rules.hosts_claimed_twice(resources) if finding.severity is Severity.ERROR),
         *(as_finding(gap, Severity.WARNING) for gap in unaccepted(find_site_rule_gaps(resources))),
-        *(finding_on(Severity.WARNING, *finding) for finding in policies),
+        *check_routing_policies(resources.services, resources.all_clusters, regions),
         *(finding for finding in orders if finding.severity is Severity.ERROR),
         *(finding for finding in rules.traffic_rules_unfit(resources) if finding.dead_end),
         *(replace(finding, rule=_PLAINTEXT_RULE) for finding in plaintext_secrets(resources)),

@@ -19,15 +19,13 @@ from gtm.model.document.istio.http_route_fields import HeaderOperationsPart
 from gtm.model.ids import ServiceKey
 from gtm.model.security import ServiceSecurity
 from gtm.model.workload_identity import WorkloadTrust
-from gtm.policy.finding import Severity
+from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.index.hosts import HostIndex
 from gtm.policy.translate.authorization import by_target, security_of
 from gtm.policy.translate.http_route import HttpOrGrpcRoute, route_attachments
 from gtm.policy.translate.peer_authentication import is_strict
 from gtm.policy.translate.virtual_service import matched_services
 
-PolicyBypassFinding = tuple[Severity, VirtualService | HttpOrGrpcRoute, str, str, str]
-"""Severity, document, path, message, hint."""
 _RouteDestination = tuple[str, frozenset[str], ServiceKey | None]
 """The field path, the request headers that are removed or replaced, and the destination service."""
 _RouteMirror = tuple[str, ServiceKey | None, tuple[ServiceKey, ...]]
@@ -43,7 +41,7 @@ def check_policy_bypasses(
     trust: WorkloadTrust | None = None,
     peer_authentications: Sequence[PeerAuthentication] = (),
     plugins: Sequence[WasmPlugin] = (),
-) -> Iterator[PolicyBypassFinding]:
+) -> Iterator[Finding]:
     """Report removed JWT headers, mirrors that policies suppress, and routes that bypass rate limits."""
     documents = tuple(documents)
     yield from _check_rate_limit_bypasses(documents, host_index, services)
@@ -77,7 +75,7 @@ def check_policy_bypasses(
                 )
                 message = f"removes {', '.join(names)}, which the policies of {key} need to identify callers"
                 hint = "all requests are denied; set forwardOriginalToken: false instead of removing it"
-                yield Severity.WARNING, document, path, message, hint
+                yield finding_on(Severity.WARNING, document, path, message, hint)
         for path, key, destinations in _mirrors(document, host_index):
             public = any(
                 destination in services and services[destination].spec.hosts for destination in destinations
@@ -90,7 +88,9 @@ def check_policy_bypasses(
                 has_public_hosts=public,
             ):
                 message = f"{affected} aren't mirrored to {key}, because it has different policies"
-                yield Severity.WARNING, document, path, message, "apply the same policies to both services"
+                yield finding_on(
+                    Severity.WARNING, document, path, message, "apply the same policies to both services"
+                )
 
 
 def _unmirrored_requests(
@@ -122,7 +122,7 @@ def _check_plugin_mirrors(
     host_index: HostIndex,
     services: Mapping[ServiceKey, GlobalService],
     plugins: Sequence[WasmPlugin],
-) -> Iterator[PolicyBypassFinding]:
+) -> Iterator[Finding]:
     """Report the mirrors that gateways remove, because they would bypass a fail-closed WasmPlugin."""
     plugin_index = by_target([plugin for plugin in plugins if plugin.spec.fail_strategy != "FAIL_OPEN"])
     if not plugins:
@@ -138,14 +138,15 @@ def _check_plugin_mirrors(
                     if destination in services
                 ):
                     message = f"requests aren't mirrored to {key}, because they would bypass {plugin.key}"
-                    yield Severity.WARNING, document, path, message, "select both services in the plugin"
+                    hint = "select both services in the plugin"
+                    yield finding_on(Severity.WARNING, document, path, message, hint)
 
 
 def _check_rate_limit_bypasses(
     documents: Iterable[VirtualService | HttpOrGrpcRoute],
     host_index: HostIndex,
     services: Mapping[ServiceKey, GlobalService],
-) -> Iterator[PolicyBypassFinding]:
+) -> Iterator[Finding]:
     """Report routes from one service's hosts to another service, whose rate limits don't apply there."""
     limited = {key for key, service in services.items() if _limits_at_first_gateway(service)}
     if not limited:
@@ -161,7 +162,8 @@ def _check_rate_limit_bypasses(
             if key in limited and key not in owners:
                 owner = min(owners)
                 message = f"the rateLimits of {key} don't apply to requests routed from the hosts of {owner}"
-                yield Severity.WARNING, document, path, message, f"also add them to GlobalService/{owner}"
+                hint = f"also add them to GlobalService/{owner}"
+                yield finding_on(Severity.WARNING, document, path, message, hint)
 
 
 def _limits_at_first_gateway(service: GlobalService) -> bool:

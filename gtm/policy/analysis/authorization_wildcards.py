@@ -5,19 +5,20 @@ from collections.abc import Iterator, Sequence
 
 from gtm.model.document import AuthorizationPolicy
 from gtm.model.document.istio.security import AccessRulePart
-from gtm.policy.translate.authorization import SecurityFinding
+from gtm.policy.finding import Finding, Severity, finding_on
 
 _MATCH_ALL_VALUES = {"paths": {"*", "/*", "/{**}"}, "methods": {"*"}, "hosts": {"*"}}
 """The values that match every request, by operation field."""
 
 
-def check_wildcard_denies(policies: Sequence[AuthorizationPolicy]) -> Iterator[SecurityFinding]:
+def check_wildcard_denies(policies: Sequence[AuthorizationPolicy]) -> Iterator[Finding]:
     """Report DENY rules that look selective but match every request."""
     for policy in policies:
         for index, rule in enumerate(policy.spec.rules):
             if policy.action == "DENY" and _matches_everything(rule):
                 message = "denies every request"
-                yield policy, f"spec.rules[{index}].to", message, "limit the rule to the requests to deny"
+                hint = "limit the rule to the requests to deny"
+                yield finding_on(Severity.WARNING, policy, f"spec.rules[{index}].to", message, hint)
 
 
 def _matches_everything(rule: AccessRulePart) -> bool:

@@ -15,9 +15,7 @@ from gtm.model.document.istio.traffic_policy import (
     OutlierDetectionPart,
     SubsetPart,
 )
-
-DestinationRuleFinding = tuple[DestinationRule, str, str, str]
-"""Rule, path, message, hint."""
+from gtm.policy.finding import Finding, Severity, finding_on
 
 MAX_CONNECT_TIMEOUT_S = 1.0
 """The highest connect timeout without a warning. A frozen gateway blocks new connections for that long."""
@@ -32,17 +30,22 @@ def check_traffic_policies(
     services: Sequence[GlobalService],
     *,
     has_workload_identity: bool = False,
-) -> Iterator[DestinationRuleFinding]:
+) -> Iterator[Finding]:
     """Report DestinationRule settings that have no effect or have harmful side effects."""
     for rule, matched in index_rules_by_host(rules).subjects_by_item(services):
         for path, policy in rule.traffic_policies:
-            yield from (
-                (rule, f"{path}.{subpath}", message, hint) for subpath, message, hint in _check_policy(policy)
-            )
+            for subpath, message, hint in _check_policy(policy):
+                yield finding_on(Severity.WARNING, rule, f"{path}.{subpath}", message, hint)
             is_istio_mutual = policy.tls is not None and policy.tls.mode == "ISTIO_MUTUAL"
             if is_istio_mutual and matched and not has_workload_identity:
                 message = "gateways trust no workload CA for this host, so they connect to it in plaintext"
-                yield rule, f"{path}.tls.mode", message, "add a WorkloadIdentity resource, or use MUTUAL"
+                yield finding_on(
+                    Severity.WARNING,
+                    rule,
+                    f"{path}.tls.mode",
+                    message,
+                    "add a WorkloadIdentity resource, or use MUTUAL",
+                )
         yield from _check_ports(rule, matched)
         yield from _check_protocols(rule, matched)
         yield from _check_http2_keepalive(rule, matched)
@@ -106,9 +109,7 @@ def _check_connection_pool(pool: ConnectionPoolPart) -> Iterator[tuple[str, str,
         yield "connectionPool.http.maxRetries", message, "remove it"
 
 
-def _check_ports(
-    rule: DestinationRule, matched_services: Sequence[GlobalService]
-) -> Iterator[DestinationRuleFinding]:
+def _check_ports(rule: DestinationRule, matched_services: Sequence[GlobalService]) -> Iterator[Finding]:
     ports = {port.port for service in matched_services for port in service.spec.ports}
     if not ports:
         return
@@ -118,12 +119,10 @@ def _check_ports(
                 message = (
                     f"has no effect, because the service only has port {', '.join(map(str, sorted(ports)))}"
                 )
-                yield rule, f"{path}.portLevelSettings[{index}].port", message, ""
+                yield finding_on(Severity.WARNING, rule, f"{path}.portLevelSettings[{index}].port", message)
 
 
-def _check_protocols(
-    rule: DestinationRule, matched_services: Sequence[GlobalService]
-) -> Iterator[DestinationRuleFinding]:
+def _check_protocols(rule: DestinationRule, matched_services: Sequence[GlobalService]) -> Iterator[Finding]:
     """Report HTTP settings on services without HTTP, and TLS origination on TLS or passthrough services."""
     for service in matched_services:
         protocol = service.spec.ports[0].protocol
@@ -135,17 +134,21 @@ def _check_protocols(
             originates_tls = tls is not None and tls.mode in {"SIMPLE", "MUTUAL"}
             if originates_tls and protocols == {"TLS"}:
                 message = f"{service.service} already uses TLS, so gateways don't originate TLS"
-                yield rule, f"{path}.tls.mode", message, "use DISABLE, or protocol TCP"
+                hint = "use DISABLE, or protocol TCP"
+                yield finding_on(Severity.WARNING, rule, f"{path}.tls.mode", message, hint)
             elif originates_tls and service.spec.passthrough:
                 message = f"{service.service} loses passthrough, because gateways originate TLS"
-                yield rule, f"{path}.tls.mode", message, "use DISABLE, or turn off passthrough"
+                hint = "use DISABLE, or turn off passthrough"
+                yield finding_on(Severity.WARNING, rule, f"{path}.tls.mode", message, hint)
             if service.has_requests:
                 continue
             not_http = f"{service.service} uses protocol {protocol}, not HTTP"
             if pool is not None and pool.http is not None:
-                yield rule, f"{path}.connectionPool.http", not_http, "use connectionPool.tcp"
+                hint = "use connectionPool.tcp"
+                yield finding_on(Severity.WARNING, rule, f"{path}.connectionPool.http", not_http, hint)
             if consistent_hash is not None and not consistent_hash.use_source_ip:
-                yield (
+                yield finding_on(
+                    Severity.WARNING,
                     rule,
                     f"{path}.loadBalancer.consistentHash",
                     f"{not_http}, so the source IP is hashed",
@@ -155,7 +158,7 @@ def _check_protocols(
 
 def _check_http2_keepalive(
     rule: DestinationRule, matched_services: Sequence[GlobalService]
-) -> Iterator[DestinationRuleFinding]:
+) -> Iterator[Finding]:
     """Report HTTP/2 keepalive settings that apply only to HTTP/1 ports."""
     for path, policy in rule.traffic_policies:
         http = policy.connection_pool.http if policy.connection_pool is not None else None
@@ -171,12 +174,14 @@ def _check_http2_keepalive(
         if ports and not any(protocol in {"HTTP2", "GRPC"} for _, protocol in ports):
             message = f"has no effect, because {ports[0][0]} uses HTTP/1, which has no PING frames"
             hint = "set h2UpgradePolicy: UPGRADE if its endpoints support HTTP/2, or use tcp.tcpKeepalive"
-            yield rule, f"{path}.connectionPool.http.http2KeepAlive", message, hint
+            yield finding_on(
+                Severity.WARNING, rule, f"{path}.connectionPool.http.http2KeepAlive", message, hint
+            )
 
 
 def _check_duplicate_host_rules(
     rules: Sequence[DestinationRule], services: Sequence[GlobalService]
-) -> Iterator[DestinationRuleFinding]:
+) -> Iterator[Finding]:
     """Report rules whose traffic policy is overridden by another rule for every service."""
     rule_index = index_rules_by_host(filter(has_endpoint_policy, rules))
     winners = {
@@ -189,14 +194,14 @@ def _check_duplicate_host_rules(
         if service_keys and all(winners[key] is not rule for key in service_keys):
             winner = winners[service_keys[0]].key
             message = f"{winner} takes precedence for the same services, so only this rule's subsets are used"
-            yield rule, "spec.trafficPolicy", message, "keep only one"
+            yield finding_on(Severity.WARNING, rule, "spec.trafficPolicy", message, "keep only one")
 
 
 def _check_overridden_subsets(
     rules: Sequence[DestinationRule], services: Sequence[GlobalService]
-) -> Iterator[DestinationRuleFinding]:
+) -> Iterator[Finding]:
     """Report subsets that a rule with higher precedence defines differently."""
-    findings: dict[tuple[int, int], DestinationRuleFinding] = {}
+    findings: dict[tuple[int, int], Finding] = {}
     with_subsets = index_rules_by_host(rule for rule in rules if rule.spec.subsets)
     for service in services:
         definitions: dict[str, tuple[DestinationRule, SubsetPart]] = {}
@@ -208,6 +213,7 @@ def _check_overridden_subsets(
                         f"{winner.key} takes precedence for {service.service} and defines "
                         f"{subset.name} differently"
                     )
-                    finding = rule, f"spec.subsets[{index}]", message, "rename the subset"
+                    path = f"spec.subsets[{index}]"
+                    finding = finding_on(Severity.WARNING, rule, path, message, "rename the subset")
                     findings.setdefault((id(rule), index), finding)
     yield from findings.values()

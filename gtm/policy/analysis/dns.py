@@ -12,11 +12,8 @@ from weakref import WeakKeyDictionary
 from gtm.model.document import ClientMap, DnsPublication, DnsRecordPart, DnsZone, GlobalService
 from gtm.model.document.dns.zone import DnsZoneSpec
 from gtm.model.document.global_service import Strategy
-from gtm.policy.finding import Severity
+from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.settings.validation_errors import suggest_name
-
-ZoneFinding = tuple[Severity, GlobalService | DnsZone | DnsPublication, str, str, str]
-"""Severity, document, path, message, hint."""
 
 _RECORD_ERRORS: WeakKeyDictionary[DnsZoneSpec, list[tuple[str, str, str]]] = WeakKeyDictionary()
 """Cached, because every apply validates all stored zones, and a large one takes seconds."""
@@ -30,7 +27,7 @@ def zone_of(host: str, zones: Sequence[DnsZone]) -> DnsZone | None:
 
 def check_host_zones(
     services: Sequence[GlobalService], zones: Sequence[DnsZone], publications: Sequence[DnsPublication]
-) -> Iterator[ZoneFinding]:
+) -> Iterator[Finding]:
     """Report hosts that are in no zone, or whose zone doesn't allow the service's namespace."""
     for service in services:
         namespace = service.service.namespace
@@ -42,26 +39,27 @@ def check_host_zones(
                     continue  # External DNS servers answer for this host.
                 origins = ", ".join(sorted(zone.spec.origin for zone in zones)) or "none"
                 message = f"{host} is in no DnsZone, so DNS doesn't answer it"
-                yield Severity.WARNING, service, path, message, f"zones: {origins}"
+                yield finding_on(Severity.WARNING, service, path, message, f"zones: {origins}")
             elif zone.spec.namespaces and namespace not in zone.spec.namespaces:
                 allowed = ", ".join(zone.spec.namespaces)
                 message = f"DnsZone {zone.metadata.name} allows hosts only from these namespaces: {allowed}"
-                yield Severity.ERROR, service, path, message, f"add {namespace} there, or remove the host"
+                hint = f"add {namespace} there, or remove the host"
+                yield finding_on(Severity.ERROR, service, path, message, hint)
 
 
-def check_duplicate_origins(zones: Sequence[DnsZone]) -> Iterator[ZoneFinding]:
+def check_duplicate_origins(zones: Sequence[DnsZone]) -> Iterator[Finding]:
     """Report zones that have the same origin as an older zone."""
     owners: dict[str, DnsZone] = {}
     for zone in zones:
         owner = owners.setdefault(zone.spec.origin, zone)
         if owner is not zone:
             message = f"{zone.spec.origin} is already the origin of DnsZone {owner.metadata.name}"
-            yield Severity.ERROR, zone, "spec.origin", message, "remove one of them"
+            yield finding_on(Severity.ERROR, zone, "spec.origin", message, "remove one of them")
 
 
 def check_records_at_service_hosts(
     services: Sequence[GlobalService], zones: Sequence[DnsZone]
-) -> Iterator[ZoneFinding]:
+) -> Iterator[Finding]:
     """Report static records at the hosts of services, which DNS answers from the plan."""
     service_by_host = {host: service for service in reversed(services) for host in service.spec.hosts}
     for zone in zones:
@@ -74,15 +72,13 @@ def check_records_at_service_hosts(
             path = f"spec.records[{index}]"
             if kind in {"A", "AAAA"}:
                 message = f"{name} is a host of {service.service}, so this {kind} record is never served"
-                yield Severity.WARNING, zone, path, message, "remove the record, or the host"
+                yield finding_on(Severity.WARNING, zone, path, message, "remove the record, or the host")
             elif kind in {"CNAME", "NS", "DNAME"}:
                 message = f"{kind} isn't allowed at {name}, which is a host of {service.service}"
-                yield Severity.ERROR, zone, path, message, "remove the record, or the host"
+                yield finding_on(Severity.ERROR, zone, path, message, "remove the record, or the host")
 
 
-def check_hidden_wildcards(
-    services: Sequence[GlobalService], zones: Sequence[DnsZone]
-) -> Iterator[ZoneFinding]:
+def check_hidden_wildcards(services: Sequence[GlobalService], zones: Sequence[DnsZone]) -> Iterator[Finding]:
     """Report records that make a name exist, so that a wildcard host no longer matches it (RFC 4592)."""
     hosts = {host: service for service in reversed(services) for host in service.spec.hosts}
     if not any(host.startswith("*.") for host in hosts):
@@ -100,11 +96,11 @@ def check_hidden_wildcards(
                     covered.add(name)
                     message = f"this record makes {name} exist, so the host *.{parent} no longer matches it"
                     hint = f"add {name} to the hosts of {service.service}"
-                    yield Severity.WARNING, zone, f"spec.records[{index}]", message, hint
+                    yield finding_on(Severity.WARNING, zone, f"spec.records[{index}]", message, hint)
                 name = parent
 
 
-def check_address_families(services: Sequence[GlobalService]) -> Iterator[ZoneFinding]:
+def check_address_families(services: Sequence[GlobalService]) -> Iterator[Finding]:
     """Report an address family that only some of the clusters that share a service's traffic have.
 
     Only IP addresses in `targets` are known here. DNS nodes report the other cases.
@@ -133,16 +129,17 @@ def check_address_families(services: Sequence[GlobalService]) -> Iterator[ZoneFi
                 else "get no addresses unless the clusters with one hold most of the weight"
             )
             message = f"no {family} address in {', '.join(lacking)}, so {rtype} queries {effect}"
-            yield Severity.WARNING, service, "spec.targets", message, "add one, or see dns.partialFamily"
+            hint = "add one, or see dns.partialFamily"
+            yield finding_on(Severity.WARNING, service, "spec.targets", message, hint)
 
 
-def check_zone_records(zones: Sequence[DnsZone]) -> Iterator[ZoneFinding]:
+def check_zone_records(zones: Sequence[DnsZone]) -> Iterator[Finding]:
     """Report records that are invalid or outside their zone."""
     for zone in zones:
         errors = _RECORD_ERRORS.get(zone.spec)
         if errors is None:
             errors = _RECORD_ERRORS[zone.spec] = list(_record_errors(zone.spec))
-        yield from ((Severity.ERROR, zone, *error) for error in errors)
+        yield from (finding_on(Severity.ERROR, zone, *error) for error in errors)
 
 
 def _record_errors(spec: DnsZoneSpec) -> Iterator[tuple[str, str, str]]:
@@ -163,7 +160,7 @@ def _record_errors(spec: DnsZoneSpec) -> Iterator[tuple[str, str, str]]:
 
 def check_publication_names(
     publications: Sequence[DnsPublication], known_clusters: Collection[str], client_maps: Sequence[ClientMap]
-) -> Iterator[ZoneFinding]:
+) -> Iterator[Finding]:
     """Report unknown clusters and client localities in publications."""
     localities = {locality.name for client_map in client_maps for locality in client_map.spec.all_localities}
     for document in publications:
@@ -172,11 +169,11 @@ def check_publication_names(
             if name not in known_clusters:
                 hint = suggest_name(name, list(known_clusters))
                 message = f"there is no Cluster named {name}"
-                yield Severity.WARNING, document, f"spec.clusters[{index}]", message, hint
+                yield finding_on(Severity.WARNING, document, f"spec.clusters[{index}]", message, hint)
         if spec.client_locality is not None and spec.client_locality not in localities:
             message = f"no ClientMap has a locality {spec.client_locality}, so the default is published"
             hint = suggest_name(spec.client_locality, sorted(localities))
-            yield Severity.ERROR, document, "spec.clientLocality", message, hint
+            yield finding_on(Severity.ERROR, document, "spec.clientLocality", message, hint)
 
 
 def is_within(host: str, zone_origin: str) -> bool:

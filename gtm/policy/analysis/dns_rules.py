@@ -5,7 +5,6 @@ A rule's name is its id, and its docstring is shown to users. gtm.policy.analysi
 """
 
 from collections.abc import Iterator
-from itertools import starmap
 
 from gtm.model.document import AllDownFallback
 from gtm.model.syntax.ip_prefix import is_address
@@ -33,38 +32,33 @@ def publications_rival(resources: DocumentSet) -> Iterator[Finding]:
 
 def hosts_without_zone(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a host that is in no DNS zone, or whose zone doesn't allow the service's namespace."""
-    yield from starmap(
-        finding_on, check_host_zones(resources.services, resources.zones, resources.publications)
-    )
+    yield from check_host_zones(resources.services, resources.zones, resources.publications)
 
 
 def zones_twice(resources: DocumentSet) -> Iterator[Finding]:
     """Reports DnsZones that have the same origin."""
-    yield from starmap(finding_on, check_duplicate_origins(resources.zones))
+    yield from check_duplicate_origins(resources.zones)
 
 
 def records_under_steered_names(resources: DocumentSet) -> Iterator[Finding]:
     """Reports static records that conflict with a service's host, or that hide a name from its wildcard."""
-    yield from starmap(finding_on, check_records_at_service_hosts(resources.services, resources.zones))
-    yield from starmap(finding_on, check_hidden_wildcards(resources.services, resources.zones))
+    yield from check_records_at_service_hosts(resources.services, resources.zones)
+    yield from check_hidden_wildcards(resources.services, resources.zones)
 
 
 def partial_address_family(resources: DocumentSet) -> Iterator[Finding]:
     """Reports targets of which only some clusters have IPv6, or only some have IPv4."""
-    yield from starmap(finding_on, check_address_families(resources.services))
+    yield from check_address_families(resources.services)
 
 
 def records_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports records that are invalid or outside their zone."""
-    yield from starmap(finding_on, check_zone_records(resources.zones))
+    yield from check_zone_records(resources.zones)
 
 
 def publications_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a DnsPublication that names an unknown cluster or client locality."""
-    yield from starmap(
-        finding_on,
-        check_publication_names(resources.publications, resources.all_clusters, resources.client_maps),
-    )
+    yield from check_publication_names(resources.publications, resources.all_clusters, resources.client_maps)
 
 
 def fallback_addresses(resources: DocumentSet) -> Iterator[Finding]:

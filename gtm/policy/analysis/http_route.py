@@ -10,7 +10,7 @@ from gtm.model.document import VirtualService
 from gtm.model.document.gateway_api.http_route import BackendRefPart, HttpRouteRulePart, ParentRefPart
 from gtm.model.ids import ServiceKey
 from gtm.policy.analysis.shadowed_matches import MatchIndex
-from gtm.policy.finding import Finding, Severity, undefined_destination
+from gtm.policy.finding import Finding, Severity, finding_on, undefined_destination
 from gtm.policy.index.hosts import NO_BACKEND_MESSAGE, HostIndex
 from gtm.policy.translate.http_route import (
     HttpOrGrpcRoute,
@@ -24,13 +24,11 @@ from gtm.settings.validation_errors import suggest_name
 
 _RouteRuleMatchIndexes = tuple[int, int, int]
 """The indexes of a route, a rule in that route, and a match in that rule."""
-HttpRouteFinding = tuple[Severity, HttpOrGrpcRoute, str, str, str]
-"""Severity, document, path, message, hint."""
 
 
 def check_http_routes(
     documents: Sequence[HttpOrGrpcRoute], host_index: HostIndex, owners: VirtualServiceHostOwners
-) -> Iterator[HttpRouteFinding | Finding]:
+) -> Iterator[Finding]:
     """Report likely mistakes in routes. `owners` says which hosts belong to VirtualServices."""
     yield from _check_shadowed_rules(documents, host_index, owners)
     for document in documents:
@@ -45,19 +43,19 @@ def check_http_routes(
                 f"{owners_by_host[lost_hosts[0]].key} already routes {', '.join(lost_hosts[:5])}, "
                 "so this route is ignored there"
             )
-            yield Severity.ERROR, document, "spec", message, "use only one of the two kinds"
+            yield finding_on(Severity.ERROR, document, "spec", message, "use only one of the two kinds")
         for index, rule in enumerate(document.spec.rules):
             path = f"spec.rules[{index}]"
             if isinstance(rule, HttpRouteRulePart) and any(
                 match.method == "CONNECT" for match in rule.matches
             ):
                 message = "gateways don't accept CONNECT requests, so this never matches"
-                yield Severity.WARNING, document, f"{path}.matches", message, ""
+                yield finding_on(Severity.WARNING, document, f"{path}.matches", message)
             session = rule.session_persistence
             if session is not None and session.absolute_timeout and not session.is_permanent:
                 field_path = f"{path}.sessionPersistence.absoluteTimeout"
                 message = "is ignored, because gateways don't track sessions"
-                yield (
+                yield finding_on(
                     Severity.WARNING,
                     document,
                     field_path,
@@ -67,11 +65,11 @@ def check_http_routes(
             if session is not None:
                 message = "keeps a session in one cluster, but not on one endpoint"
                 hint = "for endpoint affinity, add consistentHash to a DestinationRule"
-                yield Severity.INFO, document, f"{path}.sessionPersistence", message, hint
+                yield finding_on(Severity.INFO, document, f"{path}.sessionPersistence", message, hint)
             if session is not None and sum(backend.weight > 0 for backend in rule.backend_refs) > 1:
                 message = "does not keep a session on one backend: the weights apply to every request"
                 hint = "give each backend its own rule, and select it with a header or cookie match"
-                yield Severity.WARNING, document, f"{path}.sessionPersistence", message, hint
+                yield finding_on(Severity.WARNING, document, f"{path}.sessionPersistence", message, hint)
             for number, backend in enumerate(rule.backend_refs):
                 field_path = f"{path}.backendRefs[{number}]"
                 yield from _check_backend(document, backend, field_path, host_index)
@@ -86,7 +84,7 @@ def check_http_routes(
 
 def _check_shadowed_rules(
     documents: Sequence[HttpOrGrpcRoute], host_index: HostIndex, owners: VirtualServiceHostOwners
-) -> Iterator[HttpRouteFinding]:
+) -> Iterator[Finding]:
     """Report rules that are shadowed, for every host, by rules with higher Gateway API precedence."""
     scopes_by_host: dict[str, dict[int, RouteListenerScope]] = {}
     for number, document in enumerate(documents):
@@ -113,7 +111,7 @@ def _check_shadowed_rules(
         if position not in reachable:
             message = f"never matches: shadowed by {earlier}"
             path = f"spec.rules[{position[1]}]"
-            yield Severity.WARNING, documents[position[0]], path, message, "remove one of them"
+            yield finding_on(Severity.WARNING, documents[position[0]], path, message, "remove one of them")
 
 
 def _single_rule_routes(document: HttpOrGrpcRoute) -> Iterator[HttpOrGrpcRoute]:
@@ -122,11 +120,11 @@ def _single_rule_routes(document: HttpOrGrpcRoute) -> Iterator[HttpOrGrpcRoute]:
         yield document.model_copy(update={"spec": document.spec.model_copy(update={"rules": (rule,)})})
 
 
-def _check_parents_and_hosts(document: HttpOrGrpcRoute, host_index: HostIndex) -> Iterator[HttpRouteFinding]:
+def _check_parents_and_hosts(document: HttpOrGrpcRoute, host_index: HostIndex) -> Iterator[Finding]:
     spec = document.spec
     namespace = document.metadata.namespace or ""
     if not spec.parent_refs:
-        yield Severity.WARNING, document, "spec.parentRefs", "is empty, so the route is ignored", ""
+        yield finding_on(Severity.WARNING, document, "spec.parentRefs", "is empty, so the route is ignored")
     for index, parent in enumerate(spec.parent_refs):
         path = f"spec.parentRefs[{index}]"
         key = ServiceKey(parent.namespace or namespace, parent.name)
@@ -135,32 +133,30 @@ def _check_parents_and_hosts(document: HttpOrGrpcRoute, host_index: HostIndex) -
                 _with_only_parent(document, parent)
             ):
                 message = f"Gateway {key} has no matching listener that allows this route, so it is ignored"
-                yield Severity.WARNING, document, path, message, ""
+                yield finding_on(Severity.WARNING, document, path, message)
         elif key in host_index.authorities_by_service and key.namespace != namespace:
             message = f"is ignored: it applies only to callers in {namespace}, which gateways can't identify"
-            yield Severity.WARNING, document, path, message, f"move the route to namespace {key.namespace}"
+            hint = f"move the route to namespace {key.namespace}"
+            yield finding_on(Severity.WARNING, document, path, message, hint)
         elif key not in host_index.authorities_by_service:
             message = f"{key} names no GlobalService"
-            yield Severity.WARNING, document, path, message, _unknown_service_hint(parent.name, host_index)
+            hint = _unknown_service_hint(parent.name, host_index)
+            yield finding_on(Severity.WARNING, document, path, message, hint)
         elif parent.port and parent.port not in host_index.ports[key]:
             message = f"{parent.port} is not a port of {key}"
-            yield Severity.WARNING, document, f"{path}.port", message, ""
+            yield finding_on(Severity.WARNING, document, f"{path}.port", message)
     if host_index.is_catch_all_without_backend(document):
-        yield Severity.INFO, document, "spec.hostnames", NO_BACKEND_MESSAGE, "list the hosts explicitly"
+        hint = "list the hosts explicitly"
+        yield finding_on(Severity.INFO, document, "spec.hostnames", NO_BACKEND_MESSAGE, hint)
     for index, name in enumerate(spec.hostnames):
         path = f"spec.hostnames[{index}]"
         if not host_index.match_hosts(document, name):
             message = f"{name} is not a host of any GlobalService, so it is ignored"
-            yield Severity.WARNING, document, path, message, ""
+            yield finding_on(Severity.WARNING, document, path, message)
         elif name in host_index.backend_by_unowned_host:
             message = f"{name} belongs to no GlobalService: gateways serve it, but DNS doesn't answer for it"
-            yield (
-                Severity.INFO,
-                document,
-                path,
-                message,
-                f"add it to the hosts of {host_index.backend_by_unowned_host[name]}",
-            )
+            hint = f"add it to the hosts of {host_index.backend_by_unowned_host[name]}"
+            yield finding_on(Severity.INFO, document, path, message, hint)
 
 
 def _with_only_parent(document: HttpOrGrpcRoute, parent: ParentRefPart) -> HttpOrGrpcRoute:
@@ -175,7 +171,7 @@ def _check_backend(
     host_index: HostIndex,
     *,
     is_mirror: bool = False,
-) -> Iterator[HttpRouteFinding | Finding]:
+) -> Iterator[Finding]:
     failure = "its calls get UNAVAILABLE" if document.kind == "GRPCRoute" else "its requests get a 500"
     effect = "no requests are mirrored" if is_mirror else failure
     key = host_index.backend_key(document, backend)
@@ -195,10 +191,10 @@ def _check_backend(
         )
     elif not host_index.may_refer(document, key):
         message = f"no ReferenceGrant allows a reference to {key}: {effect}"
-        yield Severity.WARNING, document, field_path, message, f"add one in {key.namespace}"
+        yield finding_on(Severity.WARNING, document, field_path, message, f"add one in {key.namespace}")
     elif backend.port is not None and backend.port not in host_index.ports[key]:
         message = f"{backend.port} is not a port of {key}, so its first port is used"
-        yield Severity.WARNING, document, f"{field_path}.port", message, ""
+        yield finding_on(Severity.WARNING, document, f"{field_path}.port", message)
 
 
 def _unknown_service_hint(unknown_service: str, host_index: HostIndex) -> str:

@@ -6,19 +6,18 @@ gtm.policy.analysis.rules registers these checks as rules.
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 
-from gtm.model.document import ClientMap, Cluster, Document, GlobalService, PolicyPart, RegionTable
+from gtm.model.document import ClientMap, Cluster, GlobalService, PolicyPart, RegionTable
 from gtm.model.geography.areas import AREA_NAMES, UNLOCATED, abbreviate_areas
 from gtm.model.geography.residency import allowed_regions_by_locality
+from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.settings.validation_errors import suggest_name
 
-PlacementFinding = tuple[Document, str, str, str]
-"""Document, path, message, hint."""
 _UNDECLARED_REGION_HINT = "policies use only declared regions; add a Cluster resource for {}"
 
 
 def check_routing_policies(
     services: Iterable[GlobalService], clusters: Mapping[str, Cluster], known_region_names: Iterable[str]
-) -> Iterator[PlacementFinding]:
+) -> Iterator[Finding]:
     """Report policies with unknown names or no eligible cluster."""
     active = {name: cluster for name, cluster in clusters.items() if cluster.spec.state == "active"}
     sorted_regions = sorted(set(known_region_names))
@@ -29,7 +28,8 @@ def check_routing_policies(
         for path, kind, name in _policy_names(policy):
             field_path = f"spec.routing.policy.{path}"
             if kind == "Cluster" and name not in clusters:
-                yield (
+                yield finding_on(
+                    Severity.WARNING,
                     service,
                     field_path,
                     f"there is no Cluster named {name}",
@@ -39,7 +39,9 @@ def check_routing_policies(
                 hint = suggest_name(name, sorted_regions)
                 if name in clusters and not clusters[name].spec.locality.region:
                     hint = _UNDECLARED_REGION_HINT.format(name)
-                yield service, field_path, f"no cluster or client is in region {name}", hint
+                yield finding_on(
+                    Severity.WARNING, service, field_path, f"no cluster or client is in region {name}", hint
+                )
         eligible = {
             name: cluster
             for name, cluster in active.items()
@@ -47,7 +49,13 @@ def check_routing_policies(
         }
         if active and not eligible:
             message = "excludes every active cluster, so the service gets no traffic"
-            yield service, "spec.routing.policy", message, f"active clusters: {', '.join(sorted(active))}"
+            yield finding_on(
+                Severity.WARNING,
+                service,
+                "spec.routing.policy",
+                message,
+                f"active clusters: {', '.join(sorted(active))}",
+            )
         if not eligible:
             continue
         for source, allowed_regions in policy.residency.items():
@@ -60,12 +68,14 @@ def check_routing_policies(
                     if name in eligible and not eligible[name].spec.locality.region
                 ]:
                     hint = _UNDECLARED_REGION_HINT.format(undeclared[0])
-                yield service, f"spec.routing.policy.residency.{source}", message, hint
+                yield finding_on(
+                    Severity.WARNING, service, f"spec.routing.policy.residency.{source}", message, hint
+                )
 
 
 def check_unlisted_clients(
     services: Iterable[GlobalService], clusters: Mapping[str, Cluster], client_map: ClientMap | None
-) -> Iterator[PlacementFinding]:
+) -> Iterator[Finding]:
     """Report residency rules that leave no cluster for unlocated clients and the areas without a rule."""
     for service in services:
         policy = service.spec.routing.policy
@@ -85,12 +95,12 @@ def check_unlisted_clients(
         if regions and unserved:
             message = f"no cluster is allowed by every rule, so none serves {abbreviate_areas(unserved)}"
             hint = "give these clients rules of their own, or add one region to every rule"
-            yield service, "spec.routing.policy.residency", message, hint
+            yield finding_on(Severity.WARNING, service, "spec.routing.policy.residency", message, hint)
 
 
 def check_minimum_clusters(
     services: Iterable[GlobalService], clusters: Mapping[str, Cluster]
-) -> Iterator[PlacementFinding]:
+) -> Iterator[Finding]:
     """Report services whose `minimumClusters` exceeds the number of active clusters."""
     active_count = sum(cluster.spec.state == "active" for cluster in clusters.values())
     for service in services:
@@ -100,18 +110,18 @@ def check_minimum_clusters(
                 f"requires {minimum} clusters, but only {active_count} are active: "
                 "most overrides will be rejected"
             )
-            yield service, "spec.routing.minimumClusters", message, ""
+            yield finding_on(Severity.WARNING, service, "spec.routing.minimumClusters", message)
 
 
 def check_region_tables(
     tables: Sequence[RegionTable], known_region_names: Iterable[str]
-) -> Iterator[PlacementFinding]:
+) -> Iterator[Finding]:
     """Report RegionTables after the first, and pairs that name an unknown region."""
     ordered = sorted(tables, key=lambda document: document.metadata.name)
     sorted_regions = sorted(set(known_region_names))
     for extra in ordered[1:]:
         message = f"isn't used: RegionTable {ordered[0].metadata.name} comes first by name"
-        yield extra, "", message, "merge them into one"
+        yield finding_on(Severity.WARNING, extra, "", message, "merge them into one")
     if not ordered:
         return
     table = ordered[0]
@@ -121,12 +131,12 @@ def check_region_tables(
             if region != "*" and region not in sorted_regions:
                 path = f"spec.pairs[{index}].{field}"
                 message = f"no cluster or client is in region {region}"
-                yield table, path, message, suggest_name(region, sorted_regions)
+                yield finding_on(Severity.WARNING, table, path, message, suggest_name(region, sorted_regions))
 
 
 def check_unused_cluster_limits(
     services: Sequence[GlobalService], clusters: Mapping[str, Cluster]
-) -> Iterator[PlacementFinding]:
+) -> Iterator[Finding]:
     """Report unused cluster limits. They need a service capacity; bandwidth also needs a request size."""
     capacities = [service.spec.capacity for service in services if service.spec.capacity is not None]
     has_request_size = any(capacity.kilobytes_per_request for capacity in capacities)
@@ -138,12 +148,16 @@ def check_unused_cluster_limits(
             ):
                 message = "has no effect, because no service declares its request size"
                 hint = "add capacity.kilobytesPerRequest to the services"
-                yield cluster, "spec.limits.ingressMegabitsPerSecond", message, hint
+                yield finding_on(
+                    Severity.WARNING, cluster, "spec.limits.ingressMegabitsPerSecond", message, hint
+                )
     if not capacities:
         for cluster in clusters.values():
             if cluster.spec.limits is not None:
                 message = "has no effect, because no service has a capacity, so demand isn't planned"
-                yield cluster, "spec.limits", message, "add capacity to the services"
+                yield finding_on(
+                    Severity.WARNING, cluster, "spec.limits", message, "add capacity to the services"
+                )
 
 
 def known_regions(clusters: Iterable[Cluster], client_maps: Iterable[ClientMap]) -> set[str]:

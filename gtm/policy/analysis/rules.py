@@ -9,7 +9,6 @@ import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import replace
-from itertools import starmap
 
 from gtm.model.document import Document, GlobalService
 from gtm.model.document_base import LABEL
@@ -242,8 +241,7 @@ def groups_of_one(resources: DocumentSet) -> Iterator[Finding]:
 
 def trust_domains_shared(resources: DocumentSet) -> Iterator[Finding]:
     """Reports clusters that share a trust domain. Only one cluster's agent may publish its bundle."""
-    for finding in find_shared_trust_domains(resources.clusters.values()):
-        yield finding_on(Severity.ERROR, *finding)
+    yield from find_shared_trust_domains(resources.clusters.values())
 
 
 def witness_names(resources: DocumentSet) -> Iterator[Finding]:
@@ -272,22 +270,18 @@ def destination_rules_unread(resources: DocumentSet) -> Iterator[Finding]:
     """
     if not resources.destination_rules:
         return
-    for rule, path, message, hint in find_unused_rules(
-        resources.destination_rules, _with_external_services(resources)
-    ):
-        yield finding_on(Severity.WARNING, rule, path, message, hint)
+    yield from find_unused_rules(resources.destination_rules, _with_external_services(resources))
 
 
 def destination_rules_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports DestinationRule settings that gateways ignore or that weaken failover."""
     if not resources.destination_rules:
         return
-    for rule, path, message, hint in check_traffic_policies(
+    yield from check_traffic_policies(
         resources.destination_rules,
         resources.proxied,
         has_workload_identity=bool(resources.workload_identities),
-    ):
-        yield finding_on(Severity.WARNING, rule, path, message, hint)
+    )
 
 
 def traffic_rules_unfit(resources: DocumentSet) -> Iterator[Finding]:
@@ -304,33 +298,32 @@ def traffic_rules_unfit(resources: DocumentSet) -> Iterator[Finding]:
     services_by_key = {service.service: service for service in services}
     routed_ports = connection_rules(resources.virtual_services, host_index, services_by_key)
     declared_routes = [*resources.virtual_services, *resources.gateway_routes]
-    for finding in (
-        *check_virtual_services(resources.virtual_services, host_index, owners),
-        *check_connection_routes(resources.virtual_services, host_index, services_by_key),
-        *check_tcp_and_tls_routes(resources.connection_routes, host_index, services_by_key, routed_ports),
-        *check_identity_routes(resources, host_index, services_by_key),
-        *check_jwt_claim_matches(
-            merged_routes, host_index, services_by_key, resources.request_authentications
-        ),
-        *check_route_matches(resources.virtual_services, host_index),
-        *check_http_routes(resources.gateway_routes, host_index, owners),
-        *check_policy_bypasses(
-            declared_routes,
-            host_index,
-            services_by_key,
-            resources.policies,
-            resources.request_authentications,
-            resources.trust,
-            resources.peer_authentications,
-            resources.plugins,
-        ),
-    ):
-        yield finding if isinstance(finding, Finding) else finding_on(*finding)
+    yield from check_virtual_services(resources.virtual_services, host_index, owners)
+    yield from check_connection_routes(resources.virtual_services, host_index, services_by_key)
+    yield from check_tcp_and_tls_routes(
+        resources.connection_routes, host_index, services_by_key, routed_ports
+    )
+    yield from check_identity_routes(resources, host_index, services_by_key)
+    yield from check_jwt_claim_matches(
+        merged_routes, host_index, services_by_key, resources.request_authentications
+    )
+    yield from check_route_matches(resources.virtual_services, host_index)
+    yield from check_http_routes(resources.gateway_routes, host_index, owners)
+    yield from check_policy_bypasses(
+        declared_routes,
+        host_index,
+        services_by_key,
+        resources.policies,
+        resources.request_authentications,
+        resources.trust,
+        resources.peer_authentications,
+        resources.plugins,
+    )
 
 
 def service_entries_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a ServiceEntry host or port that already belongs to a service or another entry."""
-    yield from starmap(finding_on, check_service_entries(resources.service_entries, resources.proxied))
+    yield from check_service_entries(resources.service_entries, resources.proxied)
 
 
 def _with_external_services(resources: DocumentSet) -> list[GlobalService]:
@@ -351,67 +344,61 @@ def security_unfit(resources: DocumentSet) -> Iterator[Finding]:
     yield from check_protected_ports(resources)
     clusters = resources.clusters.values()
     aliases = dict(resources.trust.trust_domains_by_alias if resources.trust else ())
-    for finding in (
-        *check_security_policies(
-            resources.proxied,
-            resources.policies,
-            resources.request_authentications,
-            clusters,
-            resources.federations,
-            aliases,
-        ),
-        *check_workload_identity(resources),
-        *check_sidecar_ingress(
-            resources.proxied, resources.sidecars, has_workload_identity=bool(resources.workload_identities)
-        ),
-        *check_wildcard_denies(resources.policies),
-        *check_peer_authentications(resources.proxied, resources.peer_authentications, resources.policies),
-        *check_strict_mtls_conflicts(
-            resources.proxied,
-            resources.peer_authentications,
-            resources.destination_rules,
-            has_workload_identity=bool(aliases),
-        ),
-        *check_connection_policies(resources.proxied, resources.policies, resources.request_authentications),
-    ):
-        yield finding_on(Severity.WARNING, *finding)
+    yield from check_security_policies(
+        resources.proxied,
+        resources.policies,
+        resources.request_authentications,
+        clusters,
+        resources.federations,
+        aliases,
+    )
+    yield from check_workload_identity(resources)
+    yield from check_sidecar_ingress(
+        resources.proxied, resources.sidecars, has_workload_identity=bool(resources.workload_identities)
+    )
+    yield from check_wildcard_denies(resources.policies)
+    yield from check_peer_authentications(
+        resources.proxied, resources.peer_authentications, resources.policies
+    )
+    yield from check_strict_mtls_conflicts(
+        resources.proxied,
+        resources.peer_authentications,
+        resources.destination_rules,
+        has_workload_identity=bool(aliases),
+    )
+    yield from check_connection_policies(
+        resources.proxied, resources.policies, resources.request_authentications
+    )
 
 
 def quotas_retired(resources: DocumentSet) -> Iterator[Finding]:
     """Reports deprecated Mixer quota resources, their replacements, and the parts that have no effect."""
-    for finding in check_mixer_quotas(resources.proxied, resources.mixer):
-        yield finding_on(Severity.WARNING, *finding)
+    yield from check_mixer_quotas(resources.proxied, resources.mixer)
 
 
 def telemetry_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports Telemetry that matches no service or names a provider that gateways can't send to."""
-    for finding in check_telemetry(resources.proxied, resources.telemetries, resources.telemetry_providers):
-        yield finding_on(Severity.WARNING, *finding)
+    yield from check_telemetry(resources.proxied, resources.telemetries, resources.telemetry_providers)
 
 
 def routing_unfit(resources: DocumentSet) -> Iterator[Finding]:
     """Reports policies with unknown names or no eligible cluster, unmet minimumClusters and unused limits."""
     regions = known_regions(resources.clusters.values(), resources.client_maps)
-    for finding in (
-        *check_routing_policies(resources.services, resources.all_clusters, regions),
-        *check_unlisted_clients(resources.services, resources.all_clusters, resources.client_map),
-        *check_minimum_clusters(resources.services, resources.all_clusters),
-        *check_unused_cluster_limits(resources.services, resources.clusters),
-    ):
-        yield finding_on(Severity.WARNING, *finding)
+    yield from check_routing_policies(resources.services, resources.all_clusters, regions)
+    yield from check_unlisted_clients(resources.services, resources.all_clusters, resources.client_map)
+    yield from check_minimum_clusters(resources.services, resources.all_clusters)
+    yield from check_unused_cluster_limits(resources.services, resources.clusters)
 
 
 def region_tables(resources: DocumentSet) -> Iterator[Finding]:
     """Reports extra RegionTables (only the first by name is used) and pairs that name an unknown region."""
     regions = known_regions(resources.clusters.values(), resources.client_maps)
-    for finding in check_region_tables(resources.region_tables, regions | resources.ranked_cluster_names):
-        yield finding_on(Severity.WARNING, *finding)
+    yield from check_region_tables(resources.region_tables, regions | resources.ranked_cluster_names)
 
 
 def federations(resources: DocumentSet) -> Iterator[Finding]:
     """Reports a Federation with a local or duplicate trust domain, or with an unknown service or cluster."""
-    for finding in check_federations(resources.federations, resources.clusters, resources.proxied):
-        yield finding_on(*finding)
+    yield from check_federations(resources.federations, resources.clusters, resources.proxied)
 
 
 def sites_too_few(resources: DocumentSet) -> Iterator[Finding]:

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 from gtm.model.document import GlobalService, Telemetry, TelemetryProviders
 from gtm.model.document.istio.telemetry import ProviderRefPart
 from gtm.model.telemetry import ISTIO_COUNTER_LABELS, ISTIO_LABELS, LABELS
+from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.authorization import by_target
 from gtm.policy.translate.telemetry import (
     METRICS,
@@ -19,15 +20,12 @@ from gtm.policy.translate.telemetry import (
 )
 from gtm.settings.validation_errors import suggest_name
 
-TelemetryFinding = tuple[Telemetry | TelemetryProviders, str, str, str]
-"""Resource, path, message, hint."""
-
 
 def check_telemetry(
     services: Sequence[GlobalService],
     documents: Sequence[Telemetry],
     provider_documents: Sequence[TelemetryProviders],
-) -> Iterator[TelemetryFinding]:
+) -> Iterator[Finding]:
     """Report unsupported settings and unknown names. `documents` must be sorted oldest first."""
     providers = read_providers(provider_documents)
     metric_settings = [metrics for document in documents for metrics in document.spec.metrics]
@@ -42,12 +40,14 @@ def check_telemetry(
     yield from _check_overridden(documents, services)
     for document, matched in by_target(documents).subjects_by_item(services):
         if scope_level(document) and not matched:
-            yield document, "spec", "matches no GlobalService", "select one by its labels or name"
+            hint = "select one by its labels or name"
+            yield finding_on(Severity.WARNING, document, "spec", "matches no GlobalService", hint)
         if scope_level(document):
             for service in matched:
                 if not service.has_requests and not (uses_istio and document.spec.metrics):
                     message = f"{service.service} isn't HTTP, so Telemetry doesn't apply to its connections"
-                    yield document, "spec", message, "use the metrics provider istio"
+                    hint = "use the metrics provider istio"
+                    yield finding_on(Severity.WARNING, document, "spec", message, hint)
         yield from _check_providers(document, providers)
         yield from _check_metrics(document, metric_names, labels)
     yield from _check_tracing(documents, providers)
@@ -55,19 +55,23 @@ def check_telemetry(
 
 def _check_duplicate_providers(
     provider_documents: Sequence[TelemetryProviders],
-) -> Iterator[TelemetryFinding]:
+) -> Iterator[Finding]:
     owners: dict[str, TelemetryProviders] = {}
     for document in provider_documents:
         for index, provider in enumerate(document.spec.extension_providers):
             owner = owners.setdefault(provider.name, document)
             if owner is not document:
                 message = f"is ignored, because {owner.key} already defines provider {provider.name}"
-                yield document, f"spec.extensionProviders[{index}].name", message, "rename the provider"
+                yield finding_on(
+                    Severity.WARNING,
+                    document,
+                    f"spec.extensionProviders[{index}].name",
+                    message,
+                    "rename the provider",
+                )
 
 
-def _check_overridden(
-    documents: Sequence[Telemetry], services: Sequence[GlobalService]
-) -> Iterator[TelemetryFinding]:
+def _check_overridden(documents: Sequence[Telemetry], services: Sequence[GlobalService]) -> Iterator[Finding]:
     """Report resources that an older one at the same level overrides for some service."""
     overridden: dict[str, tuple[Telemetry, Telemetry]] = {}
     telemetry_index = by_target(documents)
@@ -77,10 +81,10 @@ def _check_overridden(
             overridden |= {str(loser.key): (loser, winner) for loser in losers}
     for loser, first in overridden.values():
         message = f"the older {first.key} has the same scope, so it wins where both apply"
-        yield loser, "spec", message, "merge them"
+        yield finding_on(Severity.WARNING, loser, "spec", message, "merge them")
 
 
-def _check_providers(document: Telemetry, providers: Providers) -> Iterator[TelemetryFinding]:
+def _check_providers(document: Telemetry, providers: Providers) -> Iterator[Finding]:
     spec = document.spec
     references = [
         *(("accessLogging", index, entry.providers) for index, entry in enumerate(spec.access_logging)),
@@ -101,7 +105,9 @@ def _check_providers(document: Telemetry, providers: Providers) -> Iterator[Tele
             if ref.name not in names:
                 path = f"spec.{field}[{index}].providers[{position}].name"
                 hint = suggest_name(ref.name, sorted(names))
-                yield document, path, _provider_message(ref, providers, mismatch), hint
+                yield finding_on(
+                    Severity.WARNING, document, path, _provider_message(ref, providers, mismatch), hint
+                )
 
 
 def _provider_message(ref: ProviderRefPart, providers: Providers, mismatch_message: str) -> str:
@@ -112,7 +118,7 @@ def _provider_message(ref: ProviderRefPart, providers: Providers, mismatch_messa
 
 def _check_metrics(
     document: Telemetry, known_metrics: Sequence[str], known_labels: Sequence[str]
-) -> Iterator[TelemetryFinding]:
+) -> Iterator[Finding]:
     for index, metrics in enumerate(document.spec.metrics):
         for position, override in enumerate(metrics.overrides):
             path = f"spec.metrics[{index}].overrides[{position}]"
@@ -120,20 +126,34 @@ def _check_metrics(
             if match.custom_metric or match.metric not in {"ALL_METRICS", *known_metrics}:
                 name = match.custom_metric or match.metric
                 hint = f"known: {', '.join(known_metrics)}"
-                yield document, f"{path}.match", f"gateways have no metric {name}", hint
+                yield finding_on(
+                    Severity.WARNING, document, f"{path}.match", f"gateways have no metric {name}", hint
+                )
             for label, change in override.tag_overrides.items():
                 if change.operation == "REMOVE" and label not in known_labels:
                     message = f"no metric has a label {label}"
-                    yield document, f"{path}.tagOverrides.{label}", message, suggest_name(label, known_labels)
+                    yield finding_on(
+                        Severity.WARNING,
+                        document,
+                        f"{path}.tagOverrides.{label}",
+                        message,
+                        suggest_name(label, known_labels),
+                    )
 
 
-def _check_tracing(documents: Sequence[Telemetry], providers: Providers) -> Iterator[TelemetryFinding]:
+def _check_tracing(documents: Sequence[Telemetry], providers: Providers) -> Iterator[Finding]:
     tracer = tracer_of(documents, providers)
     for document, index, tracing in tracing_parts(documents):
         path = f"spec.tracing[{index}]"
         if tracer is None:
             message = "no provider accepts spans, so nothing is traced"
-            yield document, path, message, ("name a provider, or set a tracing default in TelemetryProviders")
+            yield finding_on(
+                Severity.WARNING,
+                document,
+                path,
+                message,
+                "name a provider, or set a tracing default in TelemetryProviders",
+            )
         for ref in tracing.providers:
             if (
                 tracer is not None
@@ -141,8 +161,16 @@ def _check_tracing(documents: Sequence[Telemetry], providers: Providers) -> Iter
                 and ref.name != tracer.provider
             ):
                 message = f"a gateway sends spans to only one provider, which is {tracer.provider}"
-                yield document, f"{path}.providers", message, "configure that collector to forward them"
+                yield finding_on(
+                    Severity.WARNING,
+                    document,
+                    f"{path}.providers",
+                    message,
+                    "configure that collector to forward them",
+                )
         if tracing.use_request_id_for_trace_sampling is not None and scope_level(document):
             message = "applies to all services, so it is ignored except in a mesh-wide Telemetry"
             hint = "move it to namespace istio-system"
-            yield document, f"{path}.useRequestIdForTraceSampling", message, hint
+            yield finding_on(
+                Severity.WARNING, document, f"{path}.useRequestIdForTraceSampling", message, hint
+            )

@@ -23,7 +23,7 @@ from gtm.model.document.istio.tcp_route import ConnectionMatchPart, TcpRoutePart
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import Match, TextMatch
 from gtm.policy.analysis.shadowed_matches import MatchIndex
-from gtm.policy.finding import Finding, Severity, undefined_destination
+from gtm.policy.finding import Finding, Severity, finding_on, undefined_destination
 from gtm.policy.index.hosts import (
     ANY_HOST,
     MESH,
@@ -37,7 +37,6 @@ from gtm.policy.translate.authorization import by_target, selects_ingress_gatewa
 from gtm.policy.translate.virtual_service import is_catch_all, matched_services, matches_of
 from gtm.policy.translate.virtual_service_delegate import (
     MergedVirtualService,
-    VirtualServiceFinding,
     check_delegates,
     merge_all_delegates,
 )
@@ -51,7 +50,7 @@ _NO_PERCENTAGE = "has no percentage, so it affects no requests, as in Istio"
 
 def check_virtual_services(
     documents: Sequence[VirtualService], host_index: HostIndex, owners: VirtualServiceHostOwners
-) -> Iterator[VirtualServiceFinding | Finding]:
+) -> Iterator[Finding]:
     """Report likely mistakes in VirtualServices. `owners` says which of them owns each host."""
     yield from check_delegates(documents)
     merge_groups = owners.merge_groups
@@ -74,7 +73,7 @@ def check_jwt_claim_matches(
     host_index: HostIndex,
     services: Mapping[ServiceKey, GlobalService],
     request_authentications: Sequence[RequestAuthentication],
-) -> Iterator[VirtualServiceFinding]:
+) -> Iterator[Finding]:
     """Report matches on JWT claims for services that have no RequestAuthentication."""
     if any(map(selects_ingress_gateway, request_authentications)):
         return
@@ -90,7 +89,7 @@ def check_jwt_claim_matches(
         if unchecked:
             for path in claim_paths:
                 message = f"no RequestAuthentication applies to {unchecked[0]}, so no JWT claim can match"
-                yield Severity.WARNING, document, path, message, "add a RequestAuthentication"
+                yield finding_on(Severity.WARNING, document, path, message, "add a RequestAuthentication")
 
 
 def build_analysis_host_index(
@@ -118,19 +117,21 @@ def build_analysis_host_index(
 
 def _check_hosts(
     document: VirtualService, host_index: HostIndex, owners: VirtualServiceHostOwners
-) -> Iterator[VirtualServiceFinding]:
+) -> Iterator[Finding]:
     if host_index.is_catch_all_without_backend(document):
-        yield Severity.INFO, document, "spec.hosts", NO_BACKEND_MESSAGE, "list the hosts explicitly"
+        yield finding_on(
+            Severity.INFO, document, "spec.hosts", NO_BACKEND_MESSAGE, "list the hosts explicitly"
+        )
     for index, host in enumerate(document.spec.hosts):
         path = f"spec.hosts[{index}]"
         matched = host_index.match_hosts(document, host)
         if not matched:
             message = f"{host} names no GlobalService, so it is ignored"
-            yield Severity.WARNING, document, path, message, _unknown_host_hint(host, host_index)
+            yield finding_on(Severity.WARNING, document, path, message, _unknown_host_hint(host, host_index))
         elif host in host_index.backend_by_unowned_host and host != ANY_HOST:
             message = f"{host} belongs to no GlobalService: gateways serve it, but DNS doesn't answer for it"
             hint = f"add it to the hosts of {host_index.backend_by_unowned_host[host]}"
-            yield Severity.INFO, document, path, message, hint if "*" not in host else ""
+            yield finding_on(Severity.INFO, document, path, message, hint if "*" not in host else "")
         elif "*" not in host and document.spec.http:
             owners_by_name = {
                 name: owners.conflicting_owner(document, name) for names in matched.values() for name in names
@@ -142,7 +143,7 @@ def _check_hosts(
                     "ignored there"
                 )
                 severity, hint = conflict_advice(owner, document)
-                yield severity, document, path, message, hint
+                yield finding_on(severity, document, path, message, hint)
 
 
 def _unknown_host_hint(host: str, host_index: HostIndex) -> str:
@@ -155,7 +156,7 @@ def _unknown_host_hint(host: str, host_index: HostIndex) -> str:
 
 def _check_route(
     document: VirtualService, route: HttpRoutePart, route_field_path: str, host_index: HostIndex
-) -> Iterator[VirtualServiceFinding | Finding]:
+) -> Iterator[Finding]:
     destinations = [
         (f"{route_field_path}.route[{index}].destination", target.destination)
         for index, target in enumerate(route.route)
@@ -175,29 +176,33 @@ def _check_route(
     retries = route.retries
     if retries is not None and retries.attempts is None:
         message = "has no attempts, so nothing is retried, as in Istio"
-        yield Severity.WARNING, document, f"{route_field_path}.retries", message, "set attempts: 2"
+        hint = "set attempts: 2"
+        yield finding_on(Severity.WARNING, document, f"{route_field_path}.retries", message, hint)
     if retries is not None and route.timeout and (retries.per_try_timeout or 0) > route.timeout:
         message = "is longer than timeout, so slow requests are never retried"
-        yield Severity.WARNING, document, f"{route_field_path}.retries.perTryTimeout", message, ""
+        yield finding_on(Severity.WARNING, document, f"{route_field_path}.retries.perTryTimeout", message)
 
 
 def check_weights(
     document: VirtualService, weights: Sequence[int], route_field_path: str
-) -> Iterator[VirtualServiceFinding]:
+) -> Iterator[Finding]:
     """Report the route at `route_field_path` if its weights don't sum to 100."""
     if len(weights) > 1 and sum(weights) != 100:
         message = f"weights sum to {sum(weights)}, so they are treated as proportions"
-        yield Severity.WARNING, document, f"{route_field_path}.route", message, "make them sum to 100"
+        hint = "make them sum to 100"
+        yield finding_on(Severity.WARNING, document, f"{route_field_path}.route", message, hint)
 
 
 def _check_fault_percentages(
     document: VirtualService, fault: FaultPart, field_path: str
-) -> Iterator[VirtualServiceFinding]:
+) -> Iterator[Finding]:
     """Report injected faults that affect no requests because they have no percentage."""
     if fault.delay is not None and fault.delay.percentage is None and fault.delay.percent is None:
-        yield Severity.WARNING, document, f"{field_path}.delay", _NO_PERCENTAGE, "percentage: {value: 100}"
+        hint = "percentage: {value: 100}"
+        yield finding_on(Severity.WARNING, document, f"{field_path}.delay", _NO_PERCENTAGE, hint)
     if fault.abort is not None and fault.abort.percentage is None:
-        yield Severity.WARNING, document, f"{field_path}.abort", _NO_PERCENTAGE, "percentage: {value: 100}"
+        hint = "percentage: {value: 100}"
+        yield finding_on(Severity.WARNING, document, f"{field_path}.abort", _NO_PERCENTAGE, hint)
 
 
 def _check_destination(
@@ -207,7 +212,7 @@ def _check_destination(
     host_index: HostIndex,
     *,
     is_mirror: bool = False,
-) -> Iterator[VirtualServiceFinding | Finding]:
+) -> Iterator[Finding]:
     effect = "no requests are mirrored" if is_mirror else "its requests get a 503"
     key = host_index.find(destination.host, document.metadata.namespace or "")
     if key is None:
@@ -222,11 +227,11 @@ def _check_destination(
         yield undefined_destination(document, f"{field_path}.subset", message, hint, is_mirror=is_mirror)
     if destination.port is not None and destination.port.number not in host_index.ports[key]:
         message = f"{destination.port.number} is not a port of {key}, so its first port is used"
-        yield Severity.WARNING, document, f"{field_path}.port.number", message, ""
+        yield finding_on(Severity.WARNING, document, f"{field_path}.port.number", message)
     elif destination.port is not None and destination.port.number in host_index.non_http_ports.get(key, ()):
         message = f"port {destination.port.number} of {key} isn't HTTP, so requests can't be routed to it"
         hint = "use an HTTP port; for a ServiceEntry, originate TLS with portLevelSettings[].tls"
-        yield Severity.WARNING, document, f"{field_path}.port.number", message, hint
+        yield finding_on(Severity.WARNING, document, f"{field_path}.port.number", message, hint)
 
 
 _CATCH_ALLS = (
@@ -238,7 +243,7 @@ _CATCH_ALLS = (
 
 def _check_shadowed_matches(
     merged_with_delegates: MergedVirtualService, host_index: HostIndex, *, is_only_resource_for_host: bool
-) -> Iterator[VirtualServiceFinding]:
+) -> Iterator[Finding]:
     """Report shadowed matches. Also report a missing catch-all if no other resource shares the host."""
     document = merged_with_delegates.document
     seen = MatchIndex()
@@ -256,13 +261,13 @@ def _check_shadowed_matches(
         service_names = ", ".join(map(str, sorted(matched)[:5]))
         message = f"has no effect: it applies only to public clients, and {service_names} has no public host"
         hint = "add hosts to the GlobalService, or add mesh"
-        yield Severity.WARNING, document, "spec.gateways", message, hint
+        yield finding_on(Severity.WARNING, document, "spec.gateways", message, hint)
         return
     for match, origin, path in _matches(merged_with_delegates, port):
         earlier = seen.covers(match)
         if earlier:
             message = f"never matches: shadowed by {earlier}"
-            yield Severity.WARNING, origin, path, message, "put the more specific match first"
+            yield finding_on(Severity.WARNING, origin, path, message, "put the more specific match first")
             continue
         seen.add(match, path if origin is document else f"{origin.key} {path}")
         expected_catch_alls |= {
@@ -278,7 +283,7 @@ def _check_shadowed_matches(
     ):
         message = "requests that match no route get a 404"
         hint = "if this is unintended, add a route without match"
-        yield Severity.INFO, document, "spec.http", message, hint
+        yield finding_on(Severity.INFO, document, "spec.http", message, hint)
 
 
 def _matches(
@@ -295,7 +300,7 @@ def _matches(
 
 def _check_merged_matches(
     same_host_resources: Sequence[MergedVirtualService], host_index: HostIndex
-) -> Iterator[VirtualServiceFinding]:
+) -> Iterator[Finding]:
     """Report matches for public clients that another VirtualService for the same host shadows."""
     port = host_index.ports[min(matched_services(same_host_resources[0].document, host_index))][0]
     public_matches = [
@@ -313,7 +318,7 @@ def _check_merged_matches(
         elif name != str(merged.document.key):
             message = f"never matches for public clients: shadowed by {location}"
             hint = "merge the VirtualServices, with this route first"
-            yield Severity.WARNING, origin, path, message, hint
+            yield finding_on(Severity.WARNING, origin, path, message, hint)
 
 
 def _applies_internally(document: VirtualService, first_service_port: int) -> bool:
@@ -330,9 +335,7 @@ _ConnectionSelector = tuple[bool, str, int | None, str | None, str | None]
 """A class of connections: internal or not, SNI name, port, source and destination subnet. None means any."""
 
 
-def check_route_matches(
-    documents: Sequence[VirtualService], host_index: HostIndex
-) -> Iterator[VirtualServiceFinding]:
+def check_route_matches(documents: Sequence[VirtualService], host_index: HostIndex) -> Iterator[Finding]:
     """Report shadowed or uneven `tcp` and `tls` routes, and `http` matches on unknown ports."""
     for document in documents:
         yield from _check_match_ports(document, host_index)
@@ -346,7 +349,7 @@ def check_route_matches(
 
 def _check_shadowed_connections(
     document: VirtualService, routes: Sequence[TcpRoutePart], field_path: str
-) -> Iterator[VirtualServiceFinding]:
+) -> Iterator[Finding]:
     seen: dict[_ConnectionSelector, str] = {}
     for index, route in enumerate(routes):
         for number, match in enumerate(route.match or (ConnectionMatchPart(),)):
@@ -358,7 +361,8 @@ def _check_shadowed_connections(
             ]
             if earlier and all(earlier):
                 message = f"never matches: shadowed by {' and '.join(dict.fromkeys(earlier))}"
-                yield Severity.WARNING, document, match_path, message, "put the more specific match first"
+                hint = "put the more specific match first"
+                yield finding_on(Severity.WARNING, document, match_path, message, hint)
             else:
                 seen |= dict.fromkeys(classes, match_path)
 
@@ -382,7 +386,7 @@ def _wider_selectors(selector: _ConnectionSelector) -> Iterator[_ConnectionSelec
     return product([is_internal], [name], (port, None), (source, None), (subnet, None))
 
 
-def _check_match_ports(document: VirtualService, host_index: HostIndex) -> Iterator[VirtualServiceFinding]:
+def _check_match_ports(document: VirtualService, host_index: HostIndex) -> Iterator[Finding]:
     """Report internal matches on a port that no host has. Clients of a Gateway can use any port."""
     ports = sorted({port for key in matched_services(document, host_index) for port in host_index.ports[key]})
     if not ports:
@@ -394,4 +398,6 @@ def _check_match_ports(document: VirtualService, host_index: HostIndex) -> Itera
                     f"no service in spec.hosts has port {match.port}, so only a Host header with it matches"
                 )
                 hint = f"known ports: {', '.join(map(str, ports))}"
-                yield Severity.WARNING, document, f"spec.http[{index}].match[{number}].port", message, hint
+                yield finding_on(
+                    Severity.WARNING, document, f"spec.http[{index}].match[{number}].port", message, hint
+                )

@@ -13,6 +13,7 @@ from gtm.model.document import (
 from gtm.model.syntax.humanize import join_names
 from gtm.model.workload_identity import needs_workload_identity
 from gtm.model.world import World
+from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.authorization import by_target, security_of
 from gtm.policy.translate.authorization_tcp import connection_security
 from gtm.policy.translate.document_set import DocumentSet
@@ -79,24 +80,39 @@ def unenforced_policy_alerts(world: World) -> list[str]:
     return [alert]
 
 
-def check_workload_identity(resources: DocumentSet) -> Iterator[tuple[Document, str, str, str]]:
+def check_workload_identity(resources: DocumentSet) -> Iterator[Finding]:
     """Report unused settings, and policies that are not enforced yet."""
     if not resources.workload_identities:
         return
     settings, *extras = resources.workload_identities
     for extra in extras:
-        yield extra, "spec", f"isn't used: {settings.key} comes first by name", "merge them into one"
+        yield finding_on(
+            Severity.WARNING,
+            extra,
+            "spec",
+            f"isn't used: {settings.key} comes first by name",
+            "merge them into one",
+        )
     yield from _check_meshes(settings, resources.clusters)
     if not settings.spec.enforce:
         found = _identity_policies(resources.proxied, resources.policies, resources.peer_authentications)
         for policy in {policy.key: policy for policy in found}.values():
-            yield policy, "spec", "is not enforced for callers in the same cluster", _ENFORCE_HINT
+            yield finding_on(
+                Severity.WARNING,
+                policy,
+                "spec",
+                "is not enforced for callers in the same cluster",
+                _ENFORCE_HINT,
+            )
 
 
-def _check_meshes(
-    settings: WorkloadIdentity, known_clusters: Collection[str]
-) -> Iterator[tuple[Document, str, str, str]]:
+def _check_meshes(settings: WorkloadIdentity, known_clusters: Collection[str]) -> Iterator[Finding]:
     for index, mesh in enumerate(settings.spec.meshes):
         for name in mesh.clusters:
             if known_clusters and name not in known_clusters:
-                yield settings, f"spec.meshes[{index}].clusters", f"there is no Cluster {name}", ""
+                yield finding_on(
+                    Severity.WARNING,
+                    settings,
+                    f"spec.meshes[{index}].clusters",
+                    f"there is no Cluster {name}",
+                )

@@ -13,12 +13,11 @@ from gtm.model.document.istio.destination_rule import (
     rule_for,
     uses_destination_rule_locality,
 )
+from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.egress_gateway import is_egress_gateway
 from gtm.settings.validation_errors import FieldError
 from gtm.settings.yaml_parser import Path, Raw
 
-UnusedRuleFinding = tuple[DestinationRule, str, str, str]
-"""Rule, path, message, hint."""
 UNSUPPORTED_RULE_FIELDS: Mapping[Path, tuple[str, ...]] = {
     (*policy_path, *subpath): fields
     for policy_path in (
@@ -90,27 +89,37 @@ def _without_indexes(field_path: Path) -> Path:
 _PARENT_PATHS = {path[:depth] for path in UNSUPPORTED_RULE_FIELDS for depth in range(1, len(path) + 1)}
 
 
-def _unmatched_rule_finding(
-    rule: DestinationRule, services_with_host: Sequence[GlobalService]
-) -> UnusedRuleFinding:
+def _unmatched_rule_finding(rule: DestinationRule, services_with_host: Sequence[GlobalService]) -> Finding:
     if rule.spec.callers:
         labels = ", ".join(f"{key}={value}" for key, value in sorted(rule.spec.callers.items()))
         message = f"has no effect: it applies only to callers with {labels}, which gateways can't identify"
-        return rule, "spec.workloadSelector", message, "remove it to apply the rule to all callers"
+        return finding_on(
+            Severity.WARNING,
+            rule,
+            "spec.workloadSelector",
+            message,
+            "remove it to apply the rule to all callers",
+        )
     service_key = next((service.service for service in services_with_host), None)
     if service_key is None:
-        return rule, "spec.host", f"{rule.spec.host} names no GlobalService", "create the GlobalService"
+        return finding_on(
+            Severity.WARNING,
+            rule,
+            "spec.host",
+            f"{rule.spec.host} names no GlobalService",
+            "create the GlobalService",
+        )
     message = (
         f"has no effect: it applies only to callers in {rule.metadata.namespace}, which gateways "
         "can't identify"
     )
     hint = f"move it to {service_key.namespace}, the namespace of {service_key}, or to {ROOT_NAMESPACE}"
-    return rule, "metadata.namespace", message, hint
+    return finding_on(Severity.WARNING, rule, "metadata.namespace", message, hint)
 
 
 def find_unused_rules(
     rules: Sequence[DestinationRule], services: Sequence[GlobalService]
-) -> Iterator[UnusedRuleFinding]:
+) -> Iterator[Finding]:
     """Report rules that match no service, or whose locality setting no service uses."""
     locality_rule_index = index_rules_by_host(rule for rule in rules if rule.locality_setting is not None)
     rule_by_service_id = {
@@ -123,7 +132,7 @@ def find_unused_rules(
         governed = [service for service in matched if rule_by_service_id[id(service)] is rule]
         if not matched and is_egress_gateway(rule.spec.host):
             message = "has no effect, because the egress listener replaces Istio's egress gateway"
-            yield rule, "spec.host", message, "remove the rule"
+            yield finding_on(Severity.WARNING, rule, "spec.host", message, "remove the rule")
         elif not matched:
             yield _unmatched_rule_finding(rule, services_with_host)
         elif rule.locality_setting is None:
@@ -131,7 +140,13 @@ def find_unused_rules(
         elif not governed:
             winner = rule_by_service_id[id(matched[0])]
             winner_key = winner.key if winner is not None else rule.key
-            yield rule, "spec.host", f"{winner_key} takes precedence for the same services", "keep only one"
+            yield finding_on(
+                Severity.WARNING,
+                rule,
+                "spec.host",
+                f"{winner_key} takes precedence for the same services",
+                "keep only one",
+            )
         else:
             for document in governed:
                 if uses_destination_rule_locality(document.spec.routing):
@@ -144,4 +159,6 @@ def find_unused_rules(
                 )
                 message = f"{document.service} {reason}, so it ignores this setting"
                 field = "spec.trafficPolicy.loadBalancer.localityLbSetting"
-                yield rule, field, message, "use strategy istioLocality without settings"
+                yield finding_on(
+                    Severity.WARNING, rule, field, message, "use strategy istioLocality without settings"
+                )

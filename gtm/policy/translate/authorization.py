@@ -46,6 +46,7 @@ from gtm.model.security import (
     any_of_conditions,
     negate_condition,
 )
+from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.index.gateway_sides import GATEWAY_KINDS, listener_for_labels
 from gtm.policy.translate.authorization_matchers import (
     match_header,
@@ -66,8 +67,6 @@ _SPACE_DELIMITED_CLAIMS = frozenset({"permission", "scope"})
 SecurityPolicy = AuthorizationPolicy | RequestAuthentication
 """The kinds that also select endpoints by their own labels."""
 IstioSecurityPolicy = AuthorizationPolicy | RequestAuthentication | PeerAuthentication
-SecurityFinding = tuple[IstioSecurityPolicy, str, str, str]
-"""Resource, path, message, hint."""
 PortNumbers = frozenset[str]
 """The numbers by which a rule can name one port: the service's, and that of its endpoints."""
 
@@ -363,7 +362,7 @@ def check_security_policies(
     clusters: Iterable[Cluster] = (),
     federations: Iterable[Federation] = (),
     trust_domain_aliases: Collection[str] = (),
-) -> Iterator[SecurityFinding]:
+) -> Iterator[Finding]:
     """Report security policies that can't be enforced, match no service, or deny all traffic.
 
     `trust_domain_aliases` come from the WorkloadIdentity resource, if there is one.
@@ -379,14 +378,16 @@ def check_security_policies(
     for document, matched in by_target(documents).subjects_by_item(services):
         if not selects_ingress_gateway(document) and not matched:
             message = "matches no GlobalService, and no endpoint that gtm knows of"
-            yield document, "spec", message, "it applies as soon as a service or endpoint has these labels"
+            hint = "it applies as soon as a service or endpoint has these labels"
+            yield finding_on(Severity.WARNING, document, "spec", message, hint)
         elif selects_ingress_gateway(document):
             yield from _check_gateway_policy_reach(document, service_namespaces)
     for policy, matched in policy_index.subjects_by_item(services):
         if policy.action == "ALLOW" and not policy.spec.rules:
             caveat = _deny_all_tcp_caveat(matched)
             message = f"has no rules, so it denies every request that no other policy allows{caveat}"
-            yield policy, "spec.rules", message, "add rules if this is unintended"
+            hint = "add rules if this is unintended"
+            yield finding_on(Severity.WARNING, policy, "spec.rules", message, hint)
         if not trust_domain_aliases or selects_ingress_gateway(policy):
             yield from _check_workload_identities(policy, federated_domains)
         if own_domains:
@@ -406,7 +407,7 @@ def _deny_all_tcp_caveat(services: Iterable[GlobalService]) -> str:
 
 def _check_gateway_policy_reach(
     document: IstioSecurityPolicy, service_namespaces: set[str]
-) -> Iterator[SecurityFinding]:
+) -> Iterator[Finding]:
     """Report a namespace's gateway policy that also affects others, since all share the public listener."""
     namespace = document.metadata.namespace or ""
     if namespace in service_namespaces and (affected := sorted(service_namespaces - {namespace})):
@@ -414,12 +415,12 @@ def _check_gateway_policy_reach(
             f"the public listener is shared, so this also applies to clients of {', '.join(affected[:5])}"
         )
         hint = f"if this is unintended, select services in {namespace} with selector or targetRefs"
-        yield document, "spec", message, hint
+        yield finding_on(Severity.WARNING, document, "spec", message, hint)
 
 
 def _check_workload_identities(
     policy: AuthorizationPolicy, federated_domains: Collection[str]
-) -> Iterator[SecurityFinding]:
+) -> Iterator[Finding]:
     """Report rules on workload identities. Callers are gateways on ingress and anonymous elsewhere."""
     effect, negated_effect = {
         "ALLOW": ("allows no callers", "blocks no callers"),
@@ -437,24 +438,20 @@ def _check_workload_identities(
                     f"and clients have none: {local[0]} {effect if is_positive else negated_effect} except "
                     "those that a Federation lists"
                 )
-                yield policy, f"spec.rules[{index}].{path}", message, hint
+                yield finding_on(Severity.WARNING, policy, f"spec.rules[{index}].{path}", message, hint)
 
 
 def _check_trust_domains(
     policy: AuthorizationPolicy, known_trust_domains: Collection[str]
-) -> Iterator[SecurityFinding]:
+) -> Iterator[Finding]:
     """Report unknown trust domains. Workload identities are reported separately."""
     for index, rule in enumerate(policy.spec.rules):
         for path, key, values, _ in _caller_fields(rule):
             domains = [_trust_domain_of(key, value) for value in values if not _is_workload(key, value)]
             if unknown := [domain for domain in domains if domain and domain not in known_trust_domains]:
                 message = f"no Cluster or Federation has trust domain {unknown[0]}, so no caller matches it"
-                yield (
-                    policy,
-                    f"spec.rules[{index}].{path}",
-                    message,
-                    suggest_name(unknown[0], sorted(known_trust_domains)),
-                )
+                hint = suggest_name(unknown[0], sorted(known_trust_domains))
+                yield finding_on(Severity.WARNING, policy, f"spec.rules[{index}].{path}", message, hint)
 
 
 def _trust_domain_of(condition_key: str, condition_value: str) -> str:
@@ -490,19 +487,20 @@ def _check_unmatchable_rules(
     policy: AuthorizationPolicy,
     service: GlobalService,
     request_authentications: Sequence[RequestAuthentication],
-) -> Iterator[SecurityFinding]:
+) -> Iterator[Finding]:
     verifies_jwt = any(document.spec.jwt_rules for document in request_authentications)
     for index, rule in enumerate(policy.spec.rules):
         ports = [port.port for port in service.spec.ports]
         if all(_rule_condition(policy, rule, port) == NEVER for port in _all_port_numbers(service)):
             message = f"never matches for {service.service}, which has port {', '.join(map(str, ports))}"
-            yield policy, f"spec.rules[{index}]", message, ""
+            yield finding_on(Severity.WARNING, policy, f"spec.rules[{index}]", message)
         needs_jwt = any(entry.source.request_principals for entry in rule.source) or any(
             when.key.startswith("request.auth.") for when in rule.when
         )
         if needs_jwt and not verifies_jwt:
             message = f"no RequestAuthentication applies to {service.service}, so no JWT is verified"
-            yield policy, f"spec.rules[{index}]", message, "add a RequestAuthentication"
+            hint = "add a RequestAuthentication"
+            yield finding_on(Severity.WARNING, policy, f"spec.rules[{index}]", message, hint)
 
 
 def _all_port_numbers(service: GlobalService) -> set[PortNumbers]:
@@ -510,16 +508,15 @@ def _all_port_numbers(service: GlobalService) -> set[PortNumbers]:
     return {port_numbers(port.port, group) for port in service.spec.ports for group in groups}
 
 
-def _check_deny_all(
-    service: GlobalService, policies: Sequence[AuthorizationPolicy]
-) -> Iterator[SecurityFinding]:
+def _check_deny_all(service: GlobalService, policies: Sequence[AuthorizationPolicy]) -> Iterator[Finding]:
     """Report policies that have rules but together deny every request."""
     deny = [policy for policy in policies if policy.action == "DENY"]
     allow = [policy for policy in policies if policy.action == "ALLOW"]
     for policy in deny:
         if all(_access_policy(policy, port).condition == ALWAYS for port in _all_port_numbers(service)):
             message = f"denies every request to {service.service}{_deny_all_tcp_caveat([service])}"
-            yield policy, "spec.rules", message, "limit the rules to the requests to deny"
+            hint = "limit the rules to the requests to deny"
+            yield finding_on(Severity.WARNING, policy, "spec.rules", message, hint)
     if allow and all(
         _access_policy(policy, port).condition == NEVER
         for policy in allow
@@ -529,4 +526,4 @@ def _check_deny_all(
             if policy.spec.rules:
                 message = f"denies every request to {service.service}, because no ALLOW rule can match"
                 message += _deny_all_tcp_caveat([service])
-                yield policy, "spec.rules", message, "add a rule that can match"
+                yield finding_on(Severity.WARNING, policy, "spec.rules", message, "add a rule that can match")

@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from gtm.model.document import AuthorizationPolicy, GlobalService, RequestAuthentication
 from gtm.model.document.istio.security import AccessRulePart
 from gtm.model.security import ServiceSecurity
+from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.authorization import (
-    SecurityFinding,
     by_target,
     ingress_gateway_security,
     security_of,
@@ -61,7 +61,7 @@ def check_connection_policies(
     services: Sequence[GlobalService],
     policies: Sequence[AuthorizationPolicy],
     request_authentications: Sequence[RequestAuthentication],
-) -> Iterator[SecurityFinding]:
+) -> Iterator[Finding]:
     """Report HTTP-only security settings that apply to a service without an HTTP port."""
     if not (policies or request_authentications):
         return
@@ -81,7 +81,7 @@ def check_connection_policies(
                     )
                     message = f"{service.service} uses protocol {protocol}, not HTTP: {effect}"
                     hint = "use only principals, addresses and ports"
-                    yield policy, f"spec.rules[{index}]", message, hint
+                    yield finding_on(Severity.WARNING, policy, f"spec.rules[{index}]", message, hint)
         for document in jwt_index.of(service):
             message = f"{service.service} uses protocol {protocol}, not HTTP, so no JWT is checked"
-            yield document, "spec", message, ""
+            yield finding_on(Severity.WARNING, document, "spec", message)

@@ -12,11 +12,10 @@ from itertools import islice
 from gtm.model.document import AuthorizationPolicy, DestinationRule, GlobalService, PeerAuthentication
 from gtm.model.document.istio.destination_rule import ROOT_NAMESPACE, index_rules_by_host
 from gtm.model.document.istio.security import PLAINTEXT_INGRESS, PeerMtlsMode
+from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.authorization import by_target, selects_service
 
 _PLAINTEXT_MODES = frozenset({"PERMISSIVE", "DISABLE"})
-PeerAuthenticationFinding = tuple[PeerAuthentication, str, str, str]
-"""Resource, path, message, hint."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,7 +132,7 @@ def check_peer_authentications(
     services: Sequence[GlobalService],
     peer_authentications: Sequence[PeerAuthentication],
     policies: Sequence[AuthorizationPolicy],
-) -> Iterator[PeerAuthenticationFinding]:
+) -> Iterator[Finding]:
     """Report PeerAuthentications that have no effect, and those that allow plaintext."""
     peer_index = by_target(peer_authentications)
     policy_index = by_target(policies)
@@ -148,12 +147,12 @@ def check_peer_authentications(
         selected = [service for service in matched if service.service.namespace == namespace]
         if not selected:
             hint = "the selector matches the labels of GlobalServices in the same namespace"
-            yield document, "spec.selector", "matches no GlobalService", hint
+            yield finding_on(Severity.WARNING, document, "spec.selector", "matches no GlobalService", hint)
         for service in selected:
             older = next(_oldest_per_scope(service, peer_index.of(service)))
             if older is not document:
                 message = f"is ignored for {service.service}, because {older.key} is older"
-                yield document, "spec.selector", message, "merge them into one"
+                yield finding_on(Severity.WARNING, document, "spec.selector", message, "merge them into one")
                 continue
             yield from _check_ports(document, service)
             yield from _check_plaintext(document, service, peer_index.of(service), policy_index.of(service))
@@ -161,10 +160,11 @@ def check_peer_authentications(
 
 def _check_without_selector(
     document: PeerAuthentication, oldest_in_namespace: PeerAuthentication
-) -> Iterator[PeerAuthenticationFinding]:
+) -> Iterator[Finding]:
     namespace = document.metadata.namespace
     if oldest_in_namespace is not document:
-        yield (
+        yield finding_on(
+            Severity.WARNING,
             document,
             "spec",
             f"is ignored, because {oldest_in_namespace.key} is older",
@@ -173,7 +173,9 @@ def _check_without_selector(
         return
     selector_hint = "select services with spec.selector.matchLabels"
     if document.spec.port_level_mtls:
-        yield document, "spec.portLevelMtls", "is ignored without a selector", selector_hint
+        yield finding_on(
+            Severity.WARNING, document, "spec.portLevelMtls", "is ignored without a selector", selector_hint
+        )
     mode = document.spec.mtls.mode if document.spec.mtls is not None else "UNSET"
     if mode in _PLAINTEXT_MODES:
         scope = "all services" if namespace == ROOT_NAMESPACE else f"all services in {namespace}"
@@ -181,15 +183,16 @@ def _check_without_selector(
         hint = (
             f'to accept callers without mutual TLS, {selector_hint} and annotate {PLAINTEXT_INGRESS}: "true"'
         )
-        yield document, "spec.mtls.mode", message, hint
+        yield finding_on(Severity.WARNING, document, "spec.mtls.mode", message, hint)
 
 
-def _check_ports(document: PeerAuthentication, service: GlobalService) -> Iterator[PeerAuthenticationFinding]:
+def _check_ports(document: PeerAuthentication, service: GlobalService) -> Iterator[Finding]:
     for port in _unknown_ports(service, document.spec.port_level_mtls):
         strict = document.spec.port_level_mtls[port].mode == "STRICT"
         effect = ", so all unlisted ports are STRICT" if strict else ""
         message = f"{service.service} has no port {port}{effect}"
-        yield document, f"spec.portLevelMtls.{port}", message, "use the GlobalService's port number"
+        hint = "use the GlobalService's port number"
+        yield finding_on(Severity.WARNING, document, f"spec.portLevelMtls.{port}", message, hint)
 
 
 def _check_plaintext(
@@ -197,7 +200,7 @@ def _check_plaintext(
     service: GlobalService,
     peer_authentications: Sequence[PeerAuthentication],
     policies: Sequence[AuthorizationPolicy],
-) -> Iterator[PeerAuthenticationFinding]:
+) -> Iterator[Finding]:
     has_authorization = any(policy.action != "AUDIT" for policy in policies)
     for port in service.spec.ports:
         mtls = effective_mtls(service, port.port, peer_authentications)
@@ -209,7 +212,7 @@ def _check_plaintext(
                 f"{target} stays STRICT only between clusters; "
                 "callers in every cluster can use their own gateways without a certificate"
             )
-            yield document, mtls.field_path, message, ""
+            yield finding_on(Severity.WARNING, document, mtls.field_path, message)
             continue
         if not document.opens_ingress:
             continue
@@ -219,7 +222,7 @@ def _check_plaintext(
         hint = "restrict callers by ipBlocks or JWT in an AuthorizationPolicy"
         if has_authorization:
             hint = "if it is meant only for traffic within a cluster, remove the annotation"
-        yield document, mtls.field_path, message, hint
+        yield finding_on(Severity.WARNING, document, mtls.field_path, message, hint)
 
 
 def check_strict_mtls_conflicts(
@@ -228,7 +231,7 @@ def check_strict_mtls_conflicts(
     rules: Sequence[DestinationRule],
     *,
     has_workload_identity: bool = False,
-) -> Iterator[tuple[DestinationRule, str, str, str]]:
+) -> Iterator[Finding]:
     """Report DestinationRules without mutual TLS for endpoints that a PeerAuthentication makes STRICT."""
     peer_index = by_target(peer_authentications)
     if not peer_authentications:
@@ -246,4 +249,4 @@ def check_strict_mtls_conflicts(
                 endpoints = f"endpoints of {service.service}"
                 message = f"{strict} is STRICT, so {endpoints} may reject {tls.mode}"
                 hint = "use ISTIO_MUTUAL with a WorkloadIdentity resource, or MUTUAL with certificate files"
-                yield rule, "spec.trafficPolicy.tls.mode", message, hint
+                yield finding_on(Severity.WARNING, rule, "spec.trafficPolicy.tls.mode", message, hint)

@@ -21,7 +21,7 @@ from gtm.model.document.istio.destination_rule import has_endpoint_policy, index
 from gtm.model.document.istio.service_entry import EntryEndpointPart, EntryPortPart
 from gtm.model.document_base import Metadata
 from gtm.model.ids import ServiceKey
-from gtm.policy.finding import Severity
+from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.index.hosts import host_breadth, host_covers, kubernetes_names
 from gtm.policy.index.port_owners import port_owners
 
@@ -190,7 +190,7 @@ def _service(
 
 def check_service_entries(
     entries: Sequence[ServiceEntry], services: Sequence[GlobalService]
-) -> Iterator[tuple[Severity, ServiceEntry, str, str, str]]:
+) -> Iterator[Finding]:
     """Report hosts and ports that are already taken. `entries` and `services` must be sorted oldest first."""
     if not entries:
         return
@@ -203,17 +203,19 @@ def check_service_entries(
         for index, host in enumerate(entry.spec.hosts):
             if host in owners:
                 message = f"{host} belongs to GlobalService {owners[host]}, so it is ignored here"
-                yield Severity.ERROR, entry, f"spec.hosts[{index}]", message, "remove it from one of them"
+                hint = "remove it from one of them"
+                yield finding_on(Severity.ERROR, entry, f"spec.hosts[{index}]", message, hint)
                 continue
             for number, port in enumerate(entry.spec.ports):
                 path = f"spec.ports[{number}]"
                 oldest = definitions.setdefault((host, port.number), entry)
                 if oldest is not entry:
                     message = f"the older {oldest.key} already defines {host}:{port.number}"
-                    yield Severity.WARNING, entry, path, message, "merge them into one"
+                    yield finding_on(Severity.WARNING, entry, path, message, "merge them into one")
                 elif (
                     port.protocol not in _PROTOCOLS
                     and gateway_ports.get(port.number, keys[host]) != keys[host]
                 ):
                     message = f"gateway port {port.number} is already in use, so {host} is unreachable on it"
-                    yield Severity.ERROR, entry, path, message, "give one of them a different port"
+                    hint = "give one of them a different port"
+                    yield finding_on(Severity.ERROR, entry, path, message, hint)

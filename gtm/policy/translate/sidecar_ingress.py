@@ -21,6 +21,7 @@ from gtm.model.endpoint_labels import EndpointGroup, Label
 from gtm.model.ids import ServiceKey
 from gtm.model.locality import TOPOLOGY_KEYS
 from gtm.model.sidecar import OTHER_PORTS, InboundPort, InboundProtocol, InjectedPort, PortsByLabels
+from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.policy.translate.authorization import by_target, security_of
 from gtm.policy.translate.authorization_tcp import connection_security
 from gtm.policy.translate.peer_authentication import effective_mtls, is_strict
@@ -180,7 +181,7 @@ def _single_port_service(service: GlobalService, ingress: SidecarIngressPart) ->
 
 def check_sidecar_ingress(
     services: Iterable[GlobalService], sidecars: Sequence[Sidecar], *, has_workload_identity: bool
-) -> Iterator[tuple[Sidecar, str, str, str]]:
+) -> Iterator[Finding]:
     """Report ingress ports that get no listener, as (resource, path, message, hint)."""
     service_sidecar_pairs = (
         list(_services_with_sidecars(services, sidecars))
@@ -191,16 +192,30 @@ def check_sidecar_ingress(
     for sidecar in sidecars:
         if sidecar.spec.ingress and not has_workload_identity:
             message = "has no effect without a WorkloadIdentity resource"
-            yield sidecar, "spec.ingress", message, "add one that lists the sidecars' CA"
+            yield finding_on(
+                Severity.WARNING, sidecar, "spec.ingress", message, "add one that lists the sidecars' CA"
+            )
         elif sidecar.spec.ingress and sidecar.key not in used_sidecar_keys:
             hint = "workloadSelector matches the labels of GlobalServices, and the oldest Sidecar wins"
-            yield sidecar, "spec.ingress", "applies to no GlobalService", hint
+            yield finding_on(Severity.WARNING, sidecar, "spec.ingress", "applies to no GlobalService", hint)
         for index, ingress in enumerate(sidecar.spec.ingress):
             if ingress.application is None:
                 message = "is unset or a Unix socket, so sidecars do not listen on this port"
-                yield sidecar, f"spec.ingress[{index}].defaultEndpoint", message, "use 127.0.0.1:PORT"
+                yield finding_on(
+                    Severity.WARNING,
+                    sidecar,
+                    f"spec.ingress[{index}].defaultEndpoint",
+                    message,
+                    "use 127.0.0.1:PORT",
+                )
     for service, sidecar in service_sidecar_pairs:
         for index, ingress in enumerate(sidecar.spec.ingress):
             if _single_port_service(service, ingress) is None:
                 message = f"matches no port of {service.service}, so its sidecars do not listen on this port"
-                yield sidecar, f"spec.ingress[{index}].port", message, "use a service port's number or name"
+                yield finding_on(
+                    Severity.WARNING,
+                    sidecar,
+                    f"spec.ingress[{index}].port",
+                    message,
+                    "use a service port's number or name",
+                )

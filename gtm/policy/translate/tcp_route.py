@@ -11,7 +11,7 @@ from gtm.model.document import GlobalService, TCPRoute, TLSRoute
 from gtm.model.document.service_fields import ServicePortPart
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import ConnectionRule, Destination, DestinationPort, MeshRoute
-from gtm.policy.finding import Finding, Severity, undefined_destination
+from gtm.policy.finding import Finding, Severity, finding_on, undefined_destination
 from gtm.policy.index.hosts import ANY_HOST, HostIndex
 from gtm.policy.translate.canaries import split_services
 from gtm.policy.translate.virtual_service_tcp import (
@@ -23,8 +23,6 @@ from gtm.policy.translate.virtual_service_tcp import (
 from gtm.settings.validation_errors import suggest_name
 
 TcpOrTlsRoute = TCPRoute | TLSRoute
-ConnectionRouteFinding = tuple[Severity, TcpOrTlsRoute, str, str, str]
-"""Severity, document, path, message, hint."""
 _CLOSED = "its connections are closed"
 
 
@@ -143,7 +141,7 @@ def check_tcp_and_tls_routes(
     host_index: HostIndex,
     services: Mapping[ServiceKey, GlobalService],
     virtual_service_ports: Mapping[ServicePortKey, object],
-) -> Iterator[ConnectionRouteFinding | Finding]:
+) -> Iterator[Finding]:
     """Report unused or conflicting routes and invalid backends.
 
     VirtualServices own the ports in `virtual_service_ports`.
@@ -157,10 +155,12 @@ def check_tcp_and_tls_routes(
             owner = owners.setdefault(port_key, document)
             if port_key in virtual_service_ports:
                 message = f"a VirtualService already routes the connections of {port_key[0]}"
-                yield Severity.ERROR, document, "spec.parentRefs", message, "use only one of the two kinds"
+                yield finding_on(
+                    Severity.ERROR, document, "spec.parentRefs", message, "use only one of the two kinds"
+                )
             elif owner is not document and isinstance(document, TCPRoute):
                 message = f"the older {owner.key} already routes the connections of {port_key[0]}"
-                yield Severity.ERROR, document, "spec.parentRefs", message, "merge them into one"
+                yield finding_on(Severity.ERROR, document, "spec.parentRefs", message, "merge them into one")
         for index, backend in enumerate(document.spec.rules[0].backend_refs):
             path = f"spec.rules[0].backendRefs[{index}]"
             key = host_index.backend_key(document, backend)
@@ -172,23 +172,25 @@ def check_tcp_and_tls_routes(
                 yield undefined_destination(document, path, f"{key} names no GlobalService: {_CLOSED}", hint)
             elif not host_index.may_refer(document, key):
                 message = f"no ReferenceGrant allows a reference to {key}: {_CLOSED}"
-                yield Severity.WARNING, document, path, message, f"add one in {key.namespace}"
+                yield finding_on(Severity.WARNING, document, path, message, f"add one in {key.namespace}")
             elif all(port.protocol not in {"TCP", "TLS"} for port in services[key].spec.ports):
                 message = f"{key} has no port with protocol TCP or TLS: {_CLOSED}"
-                yield Severity.WARNING, document, path, message, "use an HTTPRoute"
+                yield finding_on(Severity.WARNING, document, path, message, "use an HTTPRoute")
 
 
-def _unattached_finding(document: TcpOrTlsRoute, host_index: HostIndex) -> ConnectionRouteFinding:
+def _unattached_finding(document: TcpOrTlsRoute, host_index: HostIndex) -> Finding:
     """Explain why a route attaches to no service port."""
     if isinstance(document, TLSRoute):
         message = "no GlobalService with protocol TLS has these hosts, so the route is ignored"
-        return Severity.WARNING, document, "spec.hostnames", message, "add them to the service's hosts"
+        return finding_on(
+            Severity.WARNING, document, "spec.hostnames", message, "add them to the service's hosts"
+        )
     ports = ", ".join(
         str(listener.port) for listener in host_index.attached_listeners(document) if listener.port
     )
     if not ports:
         message = "names no GlobalService with protocol TCP and no existing listener, so the route is ignored"
-        return Severity.WARNING, document, "spec.parentRefs", message, ""
+        return finding_on(Severity.WARNING, document, "spec.parentRefs", message)
     message = f"no GlobalService in this namespace has gateway port {ports}, so the route is ignored"
     hint = f"set gatewayPort: {ports} on the backend's port"
-    return Severity.WARNING, document, "spec.parentRefs", message, hint
+    return finding_on(Severity.WARNING, document, "spec.parentRefs", message, hint)

@@ -12,10 +12,8 @@ from dataclasses import dataclass
 from gtm.model.document import VirtualService
 from gtm.model.document.istio.http_route import DestinationPart, HttpMatchPart, HttpRoutePart
 from gtm.model.document.istio.http_route_fields import HeadersPart, StringMatchPart
-from gtm.policy.finding import Severity
+from gtm.policy.finding import Finding, Severity, finding_on
 
-VirtualServiceFinding = tuple[Severity, VirtualService, str, str, str]
-"""Severity, document, path, message, hint."""
 VirtualServiceAndRouteIndex = tuple[VirtualService, int]
 """The VirtualService that defines a route, and the route's index in it."""
 _STRING_MATCH_FIELDS = ("uri", "scheme", "method", "authority")
@@ -56,7 +54,7 @@ def merge_delegates(
     return MergedVirtualService(document.model_copy(update={"spec": spec}), tuple(origins))
 
 
-def check_delegates(documents: Sequence[VirtualService]) -> Iterator[VirtualServiceFinding]:
+def check_delegates(documents: Sequence[VirtualService]) -> Iterator[Finding]:
     """Report missing, unused and nested delegates, and delegate routes that are wider than their root."""
     delegates = index_delegates(documents)
     referenced: set[tuple[str, str]] = set()
@@ -69,24 +67,27 @@ def check_delegates(documents: Sequence[VirtualService]) -> Iterator[VirtualServ
             delegate = delegates.get(name)
             if not document.spec.hosts:
                 message = "a delegate can't delegate, so this route is ignored"
-                yield Severity.ERROR, document, path, message, "define the routes here"
+                yield finding_on(Severity.ERROR, document, path, message, "define the routes here")
                 continue
             referenced.add(name)
             if delegate is None:
                 message = (
                     f"there is no VirtualService {'/'.join(name)} without hosts, so this route is ignored"
                 )
-                yield Severity.WARNING, document, path, message, "apply the delegate, and give it no hosts"
+                hint = "apply the delegate, and give it no hosts"
+                yield finding_on(Severity.WARNING, document, path, message, hint)
                 continue
             for number, child in enumerate(delegate.spec.http):
                 if child.delegate is None and _merge_matches(route.match, child.match) is None:
                     message = f"is not a subset of route {index} of {document.key}, so it is ignored there"
                     match_path = f"spec.http[{number}].match"
-                    yield Severity.ERROR, delegate, match_path, message, "match a subset of the root route"
+                    hint = "match a subset of the root route"
+                    yield finding_on(Severity.ERROR, delegate, match_path, message, hint)
     for name, document in delegates.items():
         if name not in referenced:
             message = "has no effect, because it has no hosts and no VirtualService delegates to it"
-            yield Severity.WARNING, document, "spec.hosts", message, "add hosts, or delegate to it"
+            hint = "add hosts, or delegate to it"
+            yield finding_on(Severity.WARNING, document, "spec.hosts", message, hint)
 
 
 def index_delegates(documents: Iterable[VirtualService]) -> Mapping[tuple[str, str], VirtualService]:

@@ -19,7 +19,7 @@ from gtm.model.document.istio.tcp_route import (
 from gtm.model.document.service_fields import ServicePortPart
 from gtm.model.ids import ServiceKey
 from gtm.model.traffic import ConnectionRule, Destination, DestinationPort, MeshRoute
-from gtm.policy.finding import Finding, Severity, undefined_destination
+from gtm.policy.finding import Finding, Severity, finding_on, undefined_destination
 from gtm.policy.index.hosts import ANY_HOST, MESH, HostIndex, host_breadth
 from gtm.policy.index.visibility import conflict_advice
 from gtm.policy.translate.canaries import split_services
@@ -29,7 +29,6 @@ from gtm.policy.translate.virtual_service import (
     names_gateway,
     resolve_destination,
 )
-from gtm.policy.translate.virtual_service_delegate import VirtualServiceFinding
 
 Services = Mapping[ServiceKey, GlobalService]
 ServicePortKey = tuple[ServiceKey, int]
@@ -208,7 +207,7 @@ def _can_match(match: ConnectionMatchPart, port: ServicePortPart) -> bool:
 
 def check_connection_routes(
     documents_oldest_first: Sequence[VirtualService], host_index: HostIndex, services: Services
-) -> Iterator[VirtualServiceFinding | Finding]:
+) -> Iterator[Finding]:
     """Report routes that are unused, conflict with others or have undefined destinations."""
     owners = _owners(documents_oldest_first, host_index, services)
     for document in documents_oldest_first:
@@ -218,7 +217,7 @@ def check_connection_routes(
             routes = getattr(document.spec, field) or ()
             if routes and matched and protocol not in protocols:
                 message = f"no service in spec.hosts has protocol {protocol}, so these routes are ignored"
-                yield Severity.WARNING, document, f"spec.{field}", message, ""
+                yield finding_on(Severity.WARNING, document, f"spec.{field}", message)
             for index, route in enumerate(routes):
                 yield from _check_route(document, route, f"spec.{field}[{index}]", host_index, services)
         for key in matched:
@@ -226,12 +225,8 @@ def check_connection_routes(
             if document.spec.http and not services[key].has_requests:
                 protocol = ports[0].protocol
                 message = f"{key} uses protocol {protocol}, not HTTP"
-                yield (
-                    Severity.WARNING,
-                    document,
-                    "spec.http",
-                    message,
-                    f"use {_ROUTE_FIELDS[protocol]} routes",
+                yield finding_on(
+                    Severity.WARNING, document, "spec.http", message, f"use {_ROUTE_FIELDS[protocol]} routes"
                 )
             for port in ports:
                 if (
@@ -241,7 +236,7 @@ def check_connection_routes(
                     message = f"the older {owner.key} already routes the connections of {key}"
                     path = f"spec.{_ROUTE_FIELDS[port.protocol]}"
                     severity, hint = conflict_advice(owner, document)
-                    yield severity, document, path, message, hint
+                    yield finding_on(severity, document, path, message, hint)
 
 
 def _check_route(
@@ -250,7 +245,7 @@ def _check_route(
     route_field_path: str,
     host_index: HostIndex,
     services: Services,
-) -> Iterator[VirtualServiceFinding | Finding]:
+) -> Iterator[Finding]:
     matched = matched_services(document, host_index)
     ports = [
         port
@@ -276,14 +271,16 @@ def _check_route(
         field_path = f"{route_field_path}.match[{index}]"
         if isinstance(match, TlsMatchPart) and match.destination_subnets:
             message = "never matches, because gateways have one address for all SNI names"
-            yield Severity.WARNING, document, f"{field_path}.destinationSubnets", message, "remove it"
+            yield finding_on(
+                Severity.WARNING, document, f"{field_path}.destinationSubnets", message, "remove it"
+            )
         elif match.port is not None and all(
             match.port not in {port.port, port.dedicated_gateway_port} for port in ports
         ):
             protocol = route_field_path.removeprefix("spec.")[:3].upper()
             message = f"never matches, because no service in spec.hosts has {protocol} port {match.port}"
             hint = f"set gatewayPort: {match.port} on the GlobalService's port" if protocol == "TCP" else ""
-            yield Severity.WARNING, document, f"{field_path}.port", message, hint
+            yield finding_on(Severity.WARNING, document, f"{field_path}.port", message, hint)
         public_tcp_services = [
             key for key in matched if services[key].spec.hosts and route_field_path.startswith("spec.tcp")
         ]
@@ -292,4 +289,4 @@ def _check_route(
                 "cannot tell internal callers from external clients on a public TCP port of "
                 f"{public_tcp_services[0]}"
             )
-            yield Severity.INFO, document, field_path, message, ""
+            yield finding_on(Severity.INFO, document, field_path, message)

@@ -249,7 +249,7 @@ def test_partial_family_answer_keeps_the_family_and_the_warning():
     service = targets(WWW, fra=99, nyc=1)
     table = compiled(service, services=service_dns([document]), previous=compiled(service))
     assert answers(table, WWW, "AAAA") == {"AAAA 2001:db8::21": 20}
-    ((*_, message, _hint),) = check_address_families([document])
+    (message,) = (finding.message for finding in check_address_families([document]))
     assert message.startswith("no IPv6 address in fra, so AAAA queries go only")
     assert message in table.warnings[0]
     assert table.warnings[0] in trace(table, WWW, "AAAA", ip_address("10.1.1.1")).steps

@@ -51,5 +51,5 @@ def test_the_fix_for_a_shared_namespace_keeps_the_listed_ports_and_adds_only_htt
 def test_an_entry_that_shares_nothing_gets_a_warning_and_leaves_the_port_reported(entry, is_valid):
     manifests = (annotated(FEDERATION.affected, {"gtm.internal/shared-ports": entry}), *FEDERATION.others)
     resources = resources_of(*manifests)
-    paths = [path for _, _, path, _, _ in check_federations(resources.federations, {}, resources.services)]
+    paths = [each.path for each in check_federations(resources.federations, {}, resources.services)]
     assert ("metadata.annotations" not in paths, not closures(*manifests)) == (is_valid, is_valid)

@@ -104,4 +104,4 @@ def test_different_settings_under_one_host_are_reported() -> None:
     for timeouts, count in ((None, 0), ({"request": "1s"}, 1)):
         other["spec"]["outbound"]["services"][0]["timeouts"] = timeouts
         findings = check_federations([partner(), Federation.model_validate(other)], {}, [])
-        assert sum("other settings for api.lab.partner.global" in text for *_, text, _ in findings) == count
+        assert sum("other settings for api.lab.partner.global" in each.message for each in findings) == count
