@@ -14,6 +14,7 @@ from gtm.identity.sources.svid_files import Identity, IdentityFiles
 from gtm.identity.svid import BUNDLE_FILE, load_pem_chain
 from gtm.identity.trust_bundle import bundle_from_pem
 from gtm.model.errors import ConfigError, WireError
+from gtm.model.problem import Problem
 
 
 class GatewayIdentityFiles(IdentityFiles):
@@ -38,7 +39,7 @@ class GatewayIdentityFiles(IdentityFiles):
         problem = self._problem_of(loaded)
         if not self._allow_expired:  # This is a check of the files, which changes nothing.
             if problem:
-                raise ConfigError([problem])
+                raise ConfigError([str(problem)])
             return loaded
         fallback = (self._with_saved_bundle(loaded) or self._last_usable(loaded)) if problem else None
         self.envoy_error, self.uses_fallback = problem, fallback is not None
@@ -49,7 +50,7 @@ class GatewayIdentityFiles(IdentityFiles):
                 _save(self._saved_bundle, {BUNDLE_FILE: (loaded.bundle_pem, 0o644)})
         return fallback or loaded
 
-    def _problem_of(self, identity: Identity) -> str:
+    def _problem_of(self, identity: Identity) -> Problem | None:
         chain, bundle = load_pem_chain(identity.chain_pem), load_pem_chain(identity.bundle_pem)
         return envoy_problem(chain, bundle, str(self.svid_path), str(self.bundle_path))
 

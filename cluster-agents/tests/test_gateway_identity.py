@@ -44,7 +44,7 @@ def test_the_last_usable_key_stays_across_a_restart_until_the_repair(directory):
     for files in (running, running, directory.open()):
         directory.write(key="P-521")
         assert files.current().chain_pem == files.current().svid_path.read_bytes() == usable
-        assert "P-521 key" in files.envoy_error
+        assert "P-521 key" in str(files.envoy_error)
         assert files.uses_fallback
     assert directory.write() == files.current().chain_pem
     assert not files.envoy_error
@@ -58,7 +58,7 @@ def test_the_saved_root_completes_a_bundle_that_changed_while_the_agent_was_stop
     for _ in range(2):
         assert directory.write(chain=(), bundle=("intermediate",)) == files.current().chain_pem
         assert directory.pki.root.pem in files.current().bundle_pem
-        assert "lacks the root CA" in files.envoy_error
+        assert "lacks the root CA" in str(files.envoy_error)
         assert files.uses_fallback
     assert not has_private_key(directory)
 
@@ -68,7 +68,7 @@ def test_an_agent_without_a_usable_identity_starts_and_follows_renewals(director
     files = directory.open()
     for _ in range(2):
         assert directory.write(**options) == files.current().chain_pem
-        assert cause in files.envoy_error
+        assert cause in str(files.envoy_error)
         assert not files.uses_fallback
     assert directory.write() == files.current().chain_pem
     assert not files.envoy_error

@@ -18,6 +18,7 @@ from gtm.model.document import Federation
 from gtm.model.document.gray_failure import DEFAULT_GRAY_FAILURE
 from gtm.model.errors import WireError
 from gtm.model.ids import BundleUrlOrOrigin
+from gtm.model.problem import Problem
 from gtm.model.world import World
 
 STALE_INTERVALS = 3
@@ -65,10 +66,10 @@ class TrustBundleStatus:
     """Whether the bundle is missing only because the managers have not had the time to store it."""
 
     @property
-    def alert(self) -> str:
-        """The alert text, or an empty string if the bundle is healthy or about to be stored."""
+    def problem(self) -> Problem | None:
+        """None if the bundle is healthy or about to be stored."""
         if self.is_pending:
-            return ""
+            return None
         name = f"Federation {self.federation}" if self.federation else f"trust domain {self.trust_domain}"
         owner = "their" if self.federation else "our"
         fix = (
@@ -76,26 +77,30 @@ class TrustBundleStatus:
         )
         match self.state:
             case TrustBundleState.MISSING:
-                return (
-                    f"{name}: no bundle is known, so its SVIDs are not trusted. Run `gtm federation refresh`"
-                )
+                message = "no bundle is known, so its SVIDs are not trusted"
+                fix = "Run `gtm federation refresh`"
             case TrustBundleState.REVOKED:
-                return (
-                    f"{name}: the bundle has no CA certificate, so its SVIDs are not trusted. Ask its owner"
-                )
+                message = "the bundle has no CA certificate, so its SVIDs are not trusted"
+                fix = "Ask its owner"
             case TrustBundleState.EXPIRED:
-                return f"{name}: {owner} last CA expired at {self.last_end:%Y-%m-%d %H:%M} UTC. {fix}"
+                message = f"{owner} last CA expired at {self.last_end:%Y-%m-%d %H:%M} UTC"
             case TrustBundleState.FAILING:
-                return f"{name}: calls or TLS handshakes fail. `gtm status` names the cause"
+                message = "calls or TLS handshakes fail"
+                fix = "`gtm status` names the cause"
             case TrustBundleState.EXPIRING:
-                return f"{name}: {owner} last CA expires at {self.last_end:%Y-%m-%d %H:%M} UTC. {fix}"
+                message = f"{owner} last CA expires at {self.last_end:%Y-%m-%d %H:%M} UTC"
             case TrustBundleState.STALE:
-                return (
-                    f"{name}: the bundle was last confirmed {self.age_s or 0:.0f} s ago and is kept. "
-                    "Try `gtm federation refresh`"
-                )
+                message = f"the bundle was last confirmed {self.age_s or 0:.0f} s ago and is kept"
+                fix = "Try `gtm federation refresh`"
             case TrustBundleState.GOOD:
-                return ""
+                return None
+        return Problem(f"{name}: {message}", fix)
+
+    @property
+    def alert(self) -> str:
+        """The problem as text, or an empty string."""
+        problem = self.problem
+        return f"{problem.message}. {problem.fix}" if problem else ""
 
     def row(self) -> dict[str, object]:
         """Return the status as the CLI and the API show it."""

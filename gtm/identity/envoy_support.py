@@ -11,6 +11,7 @@ from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec, rsa
 
 from gtm.identity.svid import chains_to_anchor
+from gtm.model.problem import Problem
 
 _LEAF_CURVES = ("secp256r1", "secp384r1")
 _CA_CURVES = (*_LEAF_CURVES, "secp521r1")
@@ -21,43 +22,41 @@ _KEY_ADVICE = "use ECDSA P-256 or P-384, or RSA with at least 2048 bits"
 
 def envoy_problem(
     chain: Sequence[x509.Certificate], bundle: Sequence[x509.Certificate], chain_file: str, bundle_file: str
-) -> str:
-    """Say why gateways cannot use an identity, and what to change. Return '' if they can."""
+) -> Problem | None:
+    """Say why gateways cannot use an identity, and what to change. Return None if they can."""
     leaf, *intermediates = chain
     if not _has_key(leaf, _LEAF_CURVES):
-        return f"{chain_file}: Envoy cannot use its {_key_type(leaf)} key; {_KEY_ADVICE}"
+        return Problem(f"{chain_file}: Envoy cannot use its {_key_type(leaf)} key", _KEY_ADVICE)
     for ca in intermediates:
         if not (_has_key(ca, _CA_CURVES) or _key_type(ca) == "Ed25519"):
             key = f"{_key_type(ca)} key of {_name(ca.subject)}"
-            return f"{chain_file}: Envoy cannot use the {key}; {_KEY_ADVICE}"
+            return Problem(f"{chain_file}: Envoy cannot use the {key}", _KEY_ADVICE)
     for ca in bundle:
         if not _has_key(ca, _CA_CURVES):
-            return (
-                f"{bundle_file}: a trust bundle cannot hold the {_key_type(ca)} key of {_name(ca.subject)}; "
-                f"{_KEY_ADVICE}"
-            )
+            key = f"{_key_type(ca)} key of {_name(ca.subject)}"
+            return Problem(f"{bundle_file}: a trust bundle cannot hold the {key}", _KEY_ADVICE)
     problem = missing_root(leaf, intermediates, bundle)
-    return f"{bundle_file}: {problem}" if problem else ""
+    return Problem(f"{bundle_file}: {problem.message}", problem.fix) if problem else None
 
 
 def missing_root(
     certificate: x509.Certificate,
     intermediates: Sequence[x509.Certificate],
     bundle: Sequence[x509.Certificate],
-) -> str:
+) -> Problem | None:
     """Name the root that the bundle lacks, if any. Envoy's SPIFFE validator accepts no partial chain."""
     path = [certificate]
     for child in path:
         if is_root(child) and child in bundle:
-            return ""
+            return None
         path += [
             ca
             for ca in dict.fromkeys((*bundle, *intermediates))
             if ca not in path and ca.subject == child.issuer and chains_to_anchor([child], [ca])
         ]
-    return (
-        f"lacks the root CA, and Envoy does not trust an intermediate alone; add the certificate of "
-        f"{_name(path[-1].issuer)}, and any CA above it"
+    return Problem(
+        "lacks the root CA, and Envoy does not trust an intermediate alone",
+        f"add the certificate of {_name(path[-1].issuer)}, and any CA above it",
     )
 
 

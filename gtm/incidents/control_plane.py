@@ -35,11 +35,12 @@ def etcd_incidents(world: World, process_facts: LocalProcessHealth, plan: Routin
     if process_facts.is_etcd_auth_disabled:
         yield AUTH_DISABLED
     if shortage := process_facts.etcd_shortage:
+        is_full = shortage.kind == AlertKind.ETCD_FULL
         yield Incident(
             id="etcd-space",
             kind="etcd-space",
-            severity=IncidentSeverity.CRITICAL if shortage.is_full else IncidentSeverity.WARNING,
-            summary=shortage.problem,
+            severity=IncidentSeverity.CRITICAL if is_full else IncidentSeverity.WARNING,
+            summary=shortage.message,
             next_step=as_sentence(shortage.fix),
         )
     if not process_facts.is_etcd_connected:

@@ -6,6 +6,8 @@ from typing import Self
 
 
 class AlertKind(StrEnum):
+    ETCD_FULL = "etcd-full"
+    """etcd rejects writes, as opposed to running out of space soon."""
     FILE_REJECTED = "file-rejected"
     """The subject is the path of an invalid resource file."""
     FILE_HELD = "file-held"

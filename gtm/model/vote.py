@@ -21,6 +21,7 @@ from gtm.model.ids import (
     Side,
     UnixTime,
 )
+from gtm.model.problem import Problem
 from gtm.model.server_certificate import OverdueServerCertificate
 
 SecondaryAddress = str
@@ -132,6 +133,15 @@ class WitnessHeartbeat(msgspec.Struct, frozen=True, kw_only=True):
     """The kind of each of the `task_alerts`, such as `geoip-file`. Stored heartbeats may lack it."""
     memory_limit_mib: int | msgspec.UnsetType = msgspec.UNSET
     """The memory limit of the process's control group, if it has one."""
+    unusable_identity_fix: Sentence | msgspec.UnsetType = msgspec.UNSET
+    """The fix with which `unusable_identity` ends. 0.9.0 neither writes nor reads it."""
+
+    def unusable_identity_problem(self) -> Problem | None:
+        """Return `unusable_identity` and its fix apart. 0.9.0 writes the fix after the last semicolon."""
+        if not self.unusable_identity:
+            return None
+        fix = self.unusable_identity_fix or self.unusable_identity.rpartition("; ")[2]
+        return Problem(self.unusable_identity.removesuffix(f"; {fix}"), fix)
 
 
 class GatewayReachability(msgspec.Struct, frozen=True, kw_only=True):

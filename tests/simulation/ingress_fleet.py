@@ -209,7 +209,7 @@ class IngressFleet(ControlPlane):
         world = self.cycle.world
         whatif = after_loss(world, replan(None, world), ["eu"]).undetected_loss_warnings
         doctor = balancers(DoctorInput(world=world, now_s=0, heartbeat_s=5))
-        return [*whatif, *(problem for problem, _ in doctor if " eu " in problem)]
+        return [*whatif, *(problem.message for problem in doctor if " eu " in problem.message)]
 
     def _start(self, name, _kind):
         self.processes[name] = IngressWitness(name, self)

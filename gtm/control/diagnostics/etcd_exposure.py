@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from gtm.identity.spiffe_id import ETCD_MEMBER_NAME
 from gtm.incidents.etcd_auth import AUTH_DISABLED, AUTH_DISABLED_FIX
+from gtm.model.problem import Problem
 
 _PEER_PORT_FIX = (
     "run `gtm fleet apply` if it issued the members' certificates. "
@@ -25,12 +26,11 @@ class EtcdExposure:
     required_peer_name: str = ""
     """The DNS name that this site's member requires of its peers, if the Helm chart has reported it."""
 
-    def risks(self) -> Iterator[tuple[str, str]]:
-        """Yield each problem with its fix."""
+    def risks(self) -> Iterator[Problem]:
         if self.is_auth_disabled:
-            yield AUTH_DISABLED.summary, AUTH_DISABLED_FIX
+            yield Problem(AUTH_DISABLED.summary, AUTH_DISABLED_FIX)
         if self.required_peer_name == "localhost":
-            yield (
+            yield Problem(
                 "etcd's peer port at this site admits every certificate of its CA with the name localhost",
                 (
                     f"upgrade the chart at all sites, which adds the name {ETCD_MEMBER_NAME}. Then set the "
@@ -38,7 +38,7 @@ class EtcdExposure:
                 ),
             )
         if members := ", ".join(self.members_with_open_peer_port):
-            yield (
+            yield Problem(
                 f"etcd's peer port admits clients at {members}, so they can bypass their roles",
                 _PEER_PORT_FIX,
             )

@@ -4,8 +4,9 @@
 from collections.abc import Iterator
 from typing import Protocol, runtime_checkable
 
-from gtm.incidents.facts import EtcdSpaceAlert
 from gtm.incidents.wording import as_sentence
+from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 from gtm.model.syntax.humanize import humanize_duration
 from gtm.store.etcd.space import Database
 
@@ -28,27 +29,25 @@ def etcd_database_of(manager: object) -> Database | None:
     return manager.database() if isinstance(manager, MonitorsDatabase) else None
 
 
-def etcd_shortage(database: Database | None) -> EtcdSpaceAlert | None:
+def etcd_shortage(database: Database | None) -> Problem | None:
     """For `gtm status`: etcd is full, or will be within a day."""
-    if database is None or not (problem := _shortage(database, max_quota_fraction=0.9, full_within_s=_DAY_S)):
-        return None
-    return EtcdSpaceAlert(problem=problem[0], fix=problem[1], is_full=database.nospace)
+    return None if database is None else _shortage(database, max_quota_fraction=0.9, full_within_s=_DAY_S)
 
 
 def database_alerts(database: Database | None) -> list[str]:
     """Return `etcd_shortage` as text."""
     shortage = etcd_shortage(database)
-    return [f"{shortage.problem}. {as_sentence(shortage.fix)[:-1]}"] if shortage else []
+    return [f"{shortage.message}. {as_sentence(shortage.fix)[:-1]}"] if shortage else []
 
 
-def database_risks(database: Database | None) -> Iterator[tuple[str, str]]:
+def database_risks(database: Database | None) -> Iterator[Problem]:
     """For `gtm doctor`: problems with their fixes, weeks ahead."""
     if database is None:
         return
     if problem := _shortage(database, max_quota_fraction=0.8, full_within_s=30 * _DAY_S):
         yield problem
     if database.compaction == "missing":
-        yield (
+        yield Problem(
             "etcd's history grows without limit: auto-compaction is off, and gtm is not permitted to compact",
             _AUTO_COMPACT,
         )
@@ -60,25 +59,27 @@ def describe_size(size_bytes: int, quota_bytes: int | None, full_in_s: float | N
     return f"{text}, full in {humanize_duration(full_in_s)}" if full_in_s else text
 
 
-def _shortage(
-    database: Database, *, max_quota_fraction: float, full_within_s: float
-) -> tuple[str, str] | None:
+def _shortage(database: Database, *, max_quota_fraction: float, full_within_s: float) -> Problem | None:
     size = describe_size(database.size_bytes, database.quota_bytes, database.full_in_s)
     if database.nospace:
-        problem = (
+        message = (
             f"etcd is full (NOSPACE alarm, {size}) and rejects writes. Reports, drains and failover have "
             "stopped; traffic is still being served"
         )
-        return problem, f"compact and defragment etcd, then disarm the alarm ({_GUIDE})"
+        return Problem(
+            message,
+            f"compact and defragment etcd, then disarm the alarm ({_GUIDE})",
+            kind=AlertKind.ETCD_FULL,
+        )
     limit = max_quota_fraction * database.quota_bytes if database.quota_bytes else float("inf")
-    problem = f"etcd is running out of space ({size}). When it is full, reports, drains and failover stop"
+    message = f"etcd is running out of space ({size}). When it is full, reports, drains and failover stop"
     if database.in_use_bytes >= limit or (
         database.full_in_s is not None and database.full_in_s < full_within_s
     ):
         alternative = "" if database.compaction == "on" else f"{_AUTO_COMPACT}, or "
-        return problem, f"{alternative}raise etcd's --quota-backend-bytes ({_GUIDE})"
+        return Problem(message, f"{alternative}raise etcd's --quota-backend-bytes ({_GUIDE})")
     if database.size_bytes >= limit:
-        return problem, f"defragment etcd, one member at a time ({_GUIDE})"
+        return Problem(message, f"defragment etcd, one member at a time ({_GUIDE})")
     return None
 
 

@@ -12,11 +12,12 @@ from gtm.model.document import GlobalService, Sidecar
 from gtm.model.document.service_routing import MAX_FALLBACKS
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import RoutingPlan
+from gtm.model.problem import Problem
 from gtm.model.world import World
 from gtm.policy.index.visibility import cluster_scope, read_egress_hosts, service_declaration
 
 
-def memory_problems(world: World, plan: RoutingPlan) -> Iterator[tuple[str, str]]:
+def memory_problems(world: World, plan: RoutingPlan) -> Iterator[Problem]:
     """Yield a problem and its fix for each limit that is too low."""
     heartbeats = world.member_heartbeats()
     limits = {name: each.memory_limit_mib for name, each in heartbeats.items() if each.memory_limit_mib}
@@ -62,18 +63,20 @@ def _services_by_cluster(world: World) -> dict[ClusterName, dict[ServiceKey, Glo
     return received
 
 
-def _process_problem(subject: str, needed_mib: float, limit: int, value: str) -> Iterator[tuple[str, str]]:
+def _process_problem(subject: str, needed_mib: float, limit: int, value: str) -> Iterator[Problem]:
     if needed_mib > sizing.MAX_PROCESS_SHARE * limit:
-        problem = (
+        message = (
             f"{subject} needs {100 * sizing.MAX_PROCESS_SHARE:.0f} % or more of its memory limit of "
             f"{limit} MiB: if it runs out of memory, gateways get no updates from it"
         )
-        yield problem, _fix(needed_mib, f"the Helm value {value}.limits.memory, or systemd's MemoryMax")
+        yield Problem(
+            message, _fix(needed_mib, f"the Helm value {value}.limits.memory, or systemd's MemoryMax")
+        )
 
 
 def _gateway_problem(
     cluster: ClusterName, services: dict[ServiceKey, GlobalService], plan: RoutingPlan, limit: int
-) -> Iterator[tuple[str, str]]:
+) -> Iterator[Problem]:
     destinations = 0
     for key, service in services.items():
         planned = plan.services.get(str(key))
@@ -83,11 +86,13 @@ def _gateway_problem(
                 destinations += len(route.targets) + min(len(route.fallbacks), most)
     needed_mib = sizing.gateway_mib(len(services), destinations)
     if needed_mib > sizing.MAX_GATEWAY_SHARE * limit:
-        problem = (
+        message = (
             f"an idle gateway of {cluster} needs half or more of its memory limit of {limit} MiB: "
             "under load, it would reset streams and reject requests"
         )
-        yield problem, _fix(needed_mib, "the Helm value gateway.resources.limits.memory, or --memory-limit")
+        yield Problem(
+            message, _fix(needed_mib, "the Helm value gateway.resources.limits.memory, or --memory-limit")
+        )
 
 
 def _fix(needed_mib: float, setting: str) -> str:

@@ -3,6 +3,7 @@
 
 from collections.abc import Iterator
 
+from gtm.model.problem import Problem
 from gtm.model.readiness import Readiness
 from gtm.model.world import World
 from gtm.recovery.plans.readiness.evaluate import fleet_readiness
@@ -23,15 +24,15 @@ def services_with_standby(world: World) -> dict[str, set[str]]:
     return services
 
 
-def recovery_problems(world: World, observer: Observer) -> Iterator[tuple[str, str]]:
+def recovery_problems(world: World, observer: Observer) -> Iterator[Problem]:
     """Yield the problem and its fix for unready plans, and for manual standbys that nothing checks."""
     for plan in fleet_readiness(world, observer).values():
         if plan.state is not Readiness.READY:
-            yield describe(plan), "see `gtm recovery status`"
+            yield Problem(describe(plan), "see `gtm recovery status`")
     movable = services_with_standby(world)
     for entry in unplanned_services(world):
         if entry.mode == "manual" and entry.service in movable.get(entry.active, ()):
-            yield (
+            yield Problem(
                 f"{entry.service} has no recovery plan, so nothing checks its standby's data",
                 "add a RecoveryPlan; see docs/recovery/recovery-plans.md",
             )

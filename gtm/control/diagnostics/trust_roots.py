@@ -15,6 +15,7 @@ from gtm.identity.svid import load_certificate
 from gtm.model.errors import WireError
 from gtm.model.expiry import RootOutlook
 from gtm.model.ids import ClusterName
+from gtm.model.problem import Problem
 from gtm.model.syntax.humanize import join_names
 from gtm.model.world import World
 
@@ -33,8 +34,8 @@ def root_outlook(world: World, now_s: float) -> RootOutlook | None:
     return RootOutlook(cluster=first, survives_s=max(0.0, round(ends[first] - now_s)))
 
 
-def root_problems(world: World) -> Iterator[tuple[str, str]]:
-    """Yield each problem with its fix. The texts hold no times, so that an accepted risk stays accepted."""
+def root_problems(world: World) -> Iterator[Problem]:
+    """Yield the roots' problems. The texts hold no times, so that an accepted risk stays accepted."""
     published = _published_cas(world)
     if len(published) < 2:
         return
@@ -45,23 +46,25 @@ def root_problems(world: World) -> Iterator[tuple[str, str]]:
             key = ca.public_key().public_bytes(Encoding.DER, PublicFormat.SubjectPublicKeyInfo)
             clusters_by_key[key][name] = None
         heartbeat = world.heartbeats.get(name)
-        if not (any(map(is_root, cas)) or (heartbeat and heartbeat.unusable_identity)):
-            problem, _, fix = missing_root(cas[0], (), cas).partition("; ")
-            yield f"calls to and from {name} fail: its trust bundle {problem}", fix
+        is_reported = heartbeat and heartbeat.unusable_identity
+        if not (is_reported or any(map(is_root, cas))) and (missing := missing_root(cas[0], (), cas)):
+            yield Problem(f"calls to and from {name} fail: its trust bundle {missing.message}", missing.fix)
         if max(map(_lifetime, cas)) < _SHORT_LIFETIME:
             short_lived.append(name)
     for names in sorted({tuple(names) for names in clusters_by_key.values() if len(names) > 1}):
-        problem = (
+        message = (
             f"{join_names(names)} share a root CA, so each one's CA can issue the others' identities, "
             "even after its cluster is deleted"
         )
-        yield problem, "give each cluster its own root (docs/operations/certificates.md#rotate-a-ca)"
+        yield Problem(message, "give each cluster its own root (docs/operations/certificates.md#rotate-a-ca)")
     if short_lived:
-        problem = (
+        message = (
             f"the roots of {join_names(short_lived)} last under {_SHORT_LIFETIME.days} days: an etcd outage "
             "that spans a rotation stops calls between healthy clusters"
         )
-        yield problem, "give each cluster's CA a long-lived upstream root, such as SPIRE's UpstreamAuthority"
+        yield Problem(
+            message, "give each cluster's CA a long-lived upstream root, such as SPIRE's UpstreamAuthority"
+        )
 
 
 def _published_cas(world: World) -> dict[ClusterName, list[x509.Certificate]]:

@@ -30,6 +30,7 @@ from gtm.identity.svid import (
 from gtm.identity.trust_bundle import Bundle, bundle_from_pem
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.expiry import RENEW_ADVICE
+from gtm.model.problem import Problem
 from gtm.runtime.files.changes import file_change_stamp
 
 READ_ATTEMPTS = 5
@@ -85,7 +86,7 @@ class IdentityFiles:
         self.failures = 0
         self.last_error = ""
         """Why the latest files are invalid and the previous SVID is in use. Empty if they are valid."""
-        self.envoy_error = ""
+        self.envoy_error: Problem | None = None
         """Why Envoy cannot use the files. Only an agent's identities for gateways are checked."""
         self.uses_fallback = False
         """Whether an identity that Envoy can use replaces those files."""

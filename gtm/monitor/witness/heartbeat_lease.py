@@ -18,6 +18,7 @@ from prometheus_client import CollectorRegistry, Counter, Gauge
 from gtm import __version__
 from gtm.model.errors import FatalError, StaleWrite
 from gtm.model.expiry import CertificateDates
+from gtm.model.problem import Problem
 from gtm.model.process_alert import as_alert
 from gtm.model.server_certificate import OverdueServerCertificate, merge_by_certificate
 from gtm.model.vote import DroppedDnsAddresses, LateChecks, NetworkPolicyConflict, WitnessHeartbeat
@@ -53,7 +54,7 @@ class HeartbeatLease:
         self.roles: tuple[str, ...] = ()
         self.identity_validity_s: tuple[float, float] | None = None
         """The validity period of the SVID in use, as Unix times."""
-        self.unusable_identity = ""
+        self.unusable_identity: Problem | None = None
         self.keeps_usable_identity = False
         self.overdue_certificates: tuple[CertificateDates, ...] = ()
         self.server_certificate_sources: list[Callable[[], Iterable[OverdueServerCertificate]]] = []
@@ -202,7 +203,8 @@ class HeartbeatLease:
             overdue_certificates=self.overdue_certificates or UNSET,
             overdue_server_certificates=tuple(certificates[:_MAX_LISTED]) or UNSET,
             identity_fault=self.identity_error or UNSET,
-            unusable_identity=self.unusable_identity or UNSET,
+            unusable_identity=str(self.unusable_identity) if self.unusable_identity else UNSET,
+            unusable_identity_fix=self.unusable_identity.fix if self.unusable_identity else UNSET,
             keeps_usable_identity=self.keeps_usable_identity or UNSET,
             unserved_since_s=UNSET if unserved_since_s is None else round(unserved_since_s, 3),
             local_answers=self.local_answers[:_MAX_LISTED] or UNSET,

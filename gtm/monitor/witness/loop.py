@@ -249,7 +249,7 @@ class WitnessLoop:
         self.heartbeat_lease.identity_error = "; ".join(errors)
         unusable = [files for files in self._other_identities if files.envoy_error]
         worst = min(unusable, key=lambda files: files.uses_fallback, default=None)
-        self.heartbeat_lease.unusable_identity = worst.envoy_error if worst else ""
+        self.heartbeat_lease.unusable_identity = worst.envoy_error if worst else None
         self.heartbeat_lease.keeps_usable_identity = bool(worst and worst.uses_fallback)
         self.heartbeat_lease.overdue_certificates = tuple(
             dates for dates in self.certificates() if dates.needs_attention(time.time())

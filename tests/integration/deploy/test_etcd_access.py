@@ -125,7 +125,7 @@ async def test_doctor_asks_for_a_peer_name_while_the_chart_requires_localhost(pe
     (manager,) = pod(await render("gtm-manager", values), "StatefulSet", "gtm-manager")["containers"]
     variables = {variable["name"]: variable.get("value") for variable in manager["env"]}
     risks = EtcdExposure(False, (), variables.get("ETCD_PEER_CERT_ALLOWED_HOSTNAME", "")).risks()
-    assert any("etcd.member.peerName=etcd.gtm.internal" in fix for _, fix in risks) == (not peer_name)
+    assert any("etcd.member.peerName=etcd.gtm.internal" in risk.fix for risk in risks) == (not peer_name)
 
 
 @needs("kube-apiserver", "kubectl")

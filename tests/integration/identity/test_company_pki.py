@@ -133,5 +133,5 @@ async def envoy_can_call_itself(directory, files):
 async def test_gtm_rejects_exactly_the_certificates_that_envoy_cannot_use(tmp_path, cas, identity, expected):
     chain, _, bundle = files = CompanyPki(**cas).files(f"spiffe://{DOMAIN}/gtm/gateway/eu", **identity)
     problem = envoy_problem(load_pem_chain(chain), load_pem_chain(bundle), "tls.crt", "ca.crt")
-    assert expected in problem
+    assert expected in str(problem)
     assert await envoy_can_call_itself(tmp_path, files) == (not expected) == (not problem)

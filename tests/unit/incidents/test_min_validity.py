@@ -36,7 +36,7 @@ def test_one_certificate_of_many_names_is_one_warning():
     assert (incident.kind, incident.severity) == ("min-validity-failing", "warning")
     assert (len(incident.services), incident.clusters) == (len(NAMES), ("fra", "nyc"))
     assert "goes to fra anyway" in incident.reaction
-    assert [problem for problem, _ in fail_open_problems(compute_plan(world)[0])] == [incident.summary]
+    assert [problem.message for problem in fail_open_problems(compute_plan(world)[0])] == [incident.summary]
     status = FleetIncidentStatus(incidents=(incident,))
     assert new_incident_summaries(status, PreUpgradeIncidents()) == []
 

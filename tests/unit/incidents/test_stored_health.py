@@ -64,7 +64,7 @@ def test_the_doctor_marks_stored_health(is_connected):
     risks = find_risks(
         DoctorInput(world=world, now_s=world.clock, heartbeat_s=1, etcd_connected=is_connected)
     )
-    assert {"(last known)" in risk.what for risk in risks if risk.rule == "health"} == {not is_connected}
+    assert {"(last known)" in risk.message for risk in risks if risk.kind == "health"} == {not is_connected}
 
 
 @pytest.mark.parametrize("is_connected", [True, False])

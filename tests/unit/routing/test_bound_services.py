@@ -58,7 +58,7 @@ def objections(world, cluster):
     return {
         any(site.site == cluster and site.state != "ready" for site in status(world).sites),
         bool(whatif(world, without=[cluster])["outcomes"]),
-        any(risk.rule == "capacity" and f"without {cluster}" in risk.what for risk in risks),
+        any(risk.kind == "capacity" and f"without {cluster}" in risk.message for risk in risks),
         bool(rejections(world, cluster=cluster)),
     }
 

@@ -141,11 +141,11 @@ def test_whatif_does_not_count_on_a_drained_cluster_behind_a_failed_link():
 def test_doctor_reports_a_failed_link_with_its_fix():
     def risks(world):
         found = find_risks(DoctorInput(world=world, now_s=worlds.NOW, heartbeat_s=5))
-        return [risk for risk in found if risk.rule == "links"]
+        return [risk for risk in found if risk.kind == "links"]
 
     (risk,) = risks(broken())
-    assert risk.what == "eu cannot call us: trust failure, us rejects the certificate of eu"
-    assert "gateway certificate of eu" in risk.remedy
+    assert risk.message == "eu cannot call us: trust failure, us rejects the certificate of eu"
+    assert "gateway certificate of eu" in risk.fix
     assert risks(fleet()) == []
 
 

@@ -67,7 +67,7 @@ def test_all_three_commands_show_the_same_gap():
     risks = find_risks(DoctorInput(world=world, now_s=0, heartbeat_s=5, etcd_members=(), etcd=etcd))
     assert whatif.endswith(reason)
     assert (site.reasons, site.commands) == ((whatif,), ("gtm takeover nyc",))
-    assert [risk.rule for risk in risks if risk.what.endswith(f"shop/web: {reason}")] == ["targets"]
+    assert [risk.kind for risk in risks if risk.message.endswith(f"shop/web: {reason}")] == ["targets"]
 
 
 @pytest.mark.parametrize(("bound_to", "cause"), [(None, Cause.NO_OTHER_CLUSTER), ("fra", Cause.BOUND)])

@@ -81,7 +81,7 @@ def test_a_witness_that_cannot_check_a_target_detects_no_loss(mode, unable, dete
     )
     world = world.evolve(heartbeats=world.heartbeats.update({f"w-{site}": beat for site in unable}))
     found, said = without(world, "fra")
-    risks = [what for what, _ in doctor.targets(doctor.DoctorInput(world=world, now_s=0, heartbeat_s=1))]
+    risks = [each.message for each in doctor.targets(doctor.DoctorInput(world=world, now_s=0, heartbeat_s=1))]
     assert found == (AT_NYC if detected else BOTH)
     assert ("cannot check its targets" in said) != detected
     assert [what.split()[3] for what in risks] == ([] if detected else ["fra"])
@@ -98,8 +98,8 @@ def test_whatif_and_doctor_warn_that_hold_prevents_failover_while_etcd_is_unreac
     risks = doctor.find_risks(
         doctor.DoctorInput(world=world, now_s=2000, heartbeat_s=1, etcd_connected=False)
     )
-    assert any("would not fail over for shop/web" in each.what for each in risks) == (mode == "hold")
-    assert "clocks" not in {each.rule for each in risks}
+    assert any("would not fail over for shop/web" in each.message for each in risks) == (mode == "hold")
+    assert "clocks" not in {each.kind for each in risks}
 
 
 @pytest.mark.parametrize(("mode", "answer"), [("hold", "fra"), ("localChecks", "nyc")])
@@ -120,7 +120,7 @@ def test_a_survivor_that_would_reach_no_other_site_gives_no_quorum(ready):
     beats = {keys.heartbeat(name): beat for name in ("fra", "nyc", "ams")}
     world = restore_world(world, {keys.document(third.key): third} | beats)
     found, said = without(world, "fra")
-    fixes = [fix for _, fix in doctor.witnesses(doctor.DoctorInput(world=world, now_s=0, heartbeat_s=1))]
+    fixes = [each.fix for each in doctor.witnesses(doctor.DoctorInput(world=world, now_s=0, heartbeat_s=1))]
     assert (list(found), bool(said)) == ((["nyc"], False) if ready else (["fra"], True))
     assert fixes == ([] if ready else ["set spec.ready in each Witness"] * 2)
 

@@ -4,11 +4,12 @@
 import pytest
 from msgspec.structs import replace
 
-from gtm.control.diagnostics.doctor import DoctorInput, Risk, find_risks, find_suggestions
+from gtm.control.diagnostics.doctor import DoctorInput, find_risks, find_suggestions
 from gtm.identity.trust_bundle import bundle_from_pem, render_bundle
 from gtm.model.document import DnsZone, WasmPlugin
 from gtm.model.outage import MemberHealth
 from gtm.model.persistent_map import Map
+from gtm.model.problem import Problem
 from gtm.model.report import BbrState, ClusterProfile, Gateway, GatewayPorts, GatewayStatus
 from gtm.model.vote import GatewayReachability, NetworkPolicyConflict, Vantage
 from gtm.model.world import World
@@ -67,15 +68,15 @@ def world() -> World:
     return sound()
 
 
-def risks(world: World, **more: object) -> list[Risk]:
+def risks(world: World, **more: object) -> list[Problem]:
     parts = {"now_s": NOW, "heartbeat_s": 5.0, "etcd_members": MEMBERS, **more}
     return find_risks(DoctorInput(world=world, **parts))
 
 
 def told(world: World, **more: object) -> list[tuple[str, str]]:
     found = risks(world, **more)
-    assert all(risk.remedy for risk in found)
-    return [(risk.rule, risk.what) for risk in found]
+    assert all(risk.fix for risk in found)
+    return [(risk.kind, risk.message) for risk in found]
 
 
 def with_beat(world: World, name: str, **changes: object) -> World:
@@ -120,7 +121,7 @@ def test_a_loss_that_nobody_could_vote_on(world: World) -> None:
         "witnesses",
         "no automatic failover if eu goes down: too few witnesses at other sites can vote",
     ) in found
-    assert "ap, m2, m3 can't vote now" in next(r.remedy for r in risks(mute) if r.rule == "witnesses")
+    assert "ap, m2, m3 can't vote now" in next(r.fix for r in risks(mute) if r.kind == "witnesses")
 
 
 def test_a_region_that_holds_the_majority_of_witnesses() -> None:
@@ -229,8 +230,8 @@ def test_what_ends_soon_and_what_differs(world: World) -> None:
     )
     both = with_beat(with_beat(world, "us", version="0.9.0"), "eu", version="0.10.0")
     assert told(both)[0][1].startswith("versions differ (0.9.0: us; 0.10.0: eu")
-    alarm = "trust domain eu.test: our last CA expires at 2023-11-15 00:00 UTC. Renew it"
-    assert risks(world, trust_bundle_alerts=[alarm])[0].remedy == "Renew it"
+    expiry = Problem("trust domain eu.test: our last CA expires at 2023-11-15 00:00 UTC", "Renew it")
+    assert risks(world, trust_bundle_problems=[expiry])[0].fix == "Renew it"
 
 
 def test_deletions_that_are_held(world: World) -> None:
@@ -242,15 +243,15 @@ def test_a_network_policy_conflict_comes_with_its_manifests(world):
     conflict = NetworkPolicyConflict(problem="blocked", fix="apply this", manifests="kind: NetworkPolicy\n")
     heartbeat = replace(world.heartbeats["eu"], network_policy_conflicts=(conflict,))
     (risk,) = risks(world.evolve(heartbeats=world.heartbeats.set("eu", heartbeat)))
-    assert (risk.what, risk.remedy) == ("in eu, blocked", "apply this\nkind: NetworkPolicy")
+    assert (risk.message, risk.fix) == ("in eu, blocked", "apply this\nkind: NetworkPolicy")
 
 
 def test_pods_without_their_sidecar_are_listed(world):
     heartbeat = replace(world.heartbeats["eu"], pods_without_sidecar=("shop/web-0", "shop/web-1"))
     (risk,) = risks(world.evolve(heartbeats=world.heartbeats.set("eu", heartbeat)))
-    assert risk.rule == "sidecars"
-    assert risk.what.startswith("pods in eu")
-    assert risk.what.endswith("shop/web-0, shop/web-1")
+    assert risk.kind == "sidecars"
+    assert risk.message.startswith("pods in eu")
+    assert risk.message.endswith("shop/web-0, shop/web-1")
 
 
 @pytest.mark.parametrize(("workers", "count"), [(0, 0), (2, 0), (4, 0), (16, 1)])
@@ -260,7 +261,7 @@ def test_many_workers_are_a_suggestion_and_no_risk(world: World, workers: int, c
     suggestions = find_suggestions(world)
     assert len(suggestions) == count
     assert all(
-        "16 workers" in each.what and "gateway.concurrency to 2" in each.remedy for each in suggestions
+        "16 workers" in each.message and "gateway.concurrency to 2" in each.fix for each in suggestions
     )
     assert told(world) == []
 
@@ -277,5 +278,5 @@ def test_many_workers_are_a_suggestion_and_no_risk(world: World, workers: int, c
 def test_bbr_is_suggested_for_distant_peers(world: World, is_distant: bool, bbr: BbrState, fix: str) -> None:
     statuses = Map({"eu-gw": GatewayStatus(connected=True, has_distant_peers=is_distant, bbr=bbr)})
     world = world.evolve(gateways=world.gateways.set("eu", statuses))
-    assert [fix in each.remedy for each in find_suggestions(world)] == ([True] if fix else [])
+    assert [fix in each.fix for each in find_suggestions(world)] == ([True] if fix else [])
     assert told(world) == []

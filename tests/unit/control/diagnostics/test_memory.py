@@ -70,7 +70,7 @@ def test_sufficient_limits_and_unreported_ones_are_no_risk():
 def test_each_low_limit_is_a_risk_with_an_estimate_and_a_new_limit():
     world = with_limits(manager=243, agent=199, gateways=(265, 2048))
     risks = find_risks(DoctorInput(world=world, now_s=0, heartbeat_s=5))
-    found = [(risk.what.partition(" needs")[0], risk.remedy) for risk in risks if risk.rule == "memory"]
+    found = [(risk.message.partition(" needs")[0], risk.fix) for risk in risks if risk.kind == "memory"]
     assert [(subject, fix.partition(" with")[0]) for subject, fix in found] == [
         ("the agent of c000", "it needs about 150 MiB; raise the limit to 512Mi"),
         ("manager m1", "it needs about 183 MiB; raise the limit to 512Mi"),

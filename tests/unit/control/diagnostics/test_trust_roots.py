@@ -28,7 +28,7 @@ def world_of(**cas_by_cluster):
 
 
 def findings(rule, world):
-    return [f"{problem}: {fix}" for problem, fix in rule(DoctorInput(world=world, now_s=0, heartbeat_s=5))]
+    return [f"{each.message}: {each.fix}" for each in rule(DoctorInput(world=world, now_s=0, heartbeat_s=5))]
 
 
 def test_separate_long_lived_roots_are_no_risk():
@@ -56,6 +56,19 @@ def test_unusable_and_rejected_identity_files_are_reported():
     unusable, rejected = findings(identities, World(heartbeats=Map(heartbeats)))
     assert unusable == "the gateways of eu cannot use their identity files: ca.crt: lacks the root: add it"
     assert rejected.startswith("us keeps its previous identity")
+
+
+def test_a_heartbeat_names_the_fix_of_unusable_identity_files():
+    fix = "add the certificate of 'CN=Top; Inc'"
+    heartbeat = WitnessHeartbeat(
+        instance="a",
+        sequence=1,
+        unusable_identity=f"ca.crt: lacks the root; {fix}",
+        unusable_identity_fix=fix,
+    )
+    (problem,) = identities(DoctorInput(world=World(heartbeats=Map(eu=heartbeat)), now_s=0, heartbeat_s=5))
+    assert problem.message.endswith("ca.crt: lacks the root")
+    assert problem.fix == fix
 
 
 def test_the_newest_root_of_the_first_cluster_to_rotate_limits_an_etcd_outage():

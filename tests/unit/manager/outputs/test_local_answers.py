@@ -153,7 +153,7 @@ def test_other_nodes_deviations_are_shown_only_while_their_heartbeats_are_curren
 
 def risks(state):
     return [
-        risk.what for risk in find_risks(DoctorInput(world=state, now_s=0, heartbeat_s=5, etcd_members=()))
+        risk.message for risk in find_risks(DoctorInput(world=state, now_s=0, heartbeat_s=5, etcd_members=()))
     ]
 
 

@@ -226,7 +226,7 @@ def test_services_without_a_plan_are_listed():
 def test_doctor_asks_for_a_ready_plan_instead_of_another_cluster():
     def rules(world):
         risks = find_risks(DoctorInput(world=settle_ledgers(world), now_s=0, heartbeat_s=5))
-        return {risk.rule for risk in risks} & {"capacity", "recovery", "health"}
+        return {risk.kind for risk in risks} & {"capacity", "recovery", "health"}
 
     assert not rules(checked(fleet()))
     assert rules(checked(fleet(), FAILED)) == {"recovery"}

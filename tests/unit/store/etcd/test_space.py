@@ -69,4 +69,4 @@ def test_status_and_doctor_name_the_fix(changes, alert, fix) -> None:
     healthy = {"size_bytes": MIB, "in_use_bytes": MIB, "quota_bytes": 100 * MIB, "nospace": False}
     database = Database(**{**healthy, "full_in_s": None, "compaction": "on", **changes})
     assert bool(database_alerts(database)) == alert
-    assert [fix in remedy for _, remedy in database_risks(database)] == ([True] if fix else [])
+    assert [fix in risk.fix for risk in database_risks(database)] == ([True] if fix else [])
