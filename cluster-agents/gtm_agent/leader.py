@@ -16,6 +16,7 @@ from gtm.model.expiry import CertificateDates
 from gtm.model.hosts.host_services import host_service_name
 from gtm.model.ids import ServiceKey
 from gtm.model.outage import GateState
+from gtm.model.problem import Problem
 from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.registry import WitnessView
 from gtm.monitor.witness.settings import witness_timing
@@ -89,7 +90,7 @@ class Leader:
         self._witness.other_certificates = partial(_other_certificates, settings)
         heartbeat = self._witness.heartbeat_lease
         heartbeat.unserved_since_s = no_manager_since_s
-        heartbeat.task_alerts = lambda: [*local_cluster.alerts(), *supervisor.heartbeat_alerts()]
+        heartbeat.task_alerts = partial(_task_alerts, local_cluster, supervisor)
         heartbeat.server_certificate_sources.append(local_cluster.overdue_certificates)
         heartbeat.services_with_refused_ports = local_cluster.services_with_refused_ports
         heartbeat.pods_without_sidecar = local_cluster.pods_without_sidecar
@@ -281,6 +282,10 @@ def _backends_by_service(services: Iterable[DiscoveredService]) -> dict[ServiceK
             key = ServiceKey(service.key.namespace, host_service_name(route.host))
             backends.setdefault(key, []).extend(map(ServiceKey.parse, route.backing_services))
     return backends
+
+
+def _task_alerts(local_cluster: AgentLocalComponents, supervisor: TaskSupervisor) -> list[Problem]:
+    return [*local_cluster.alerts(), *map(Problem, supervisor.heartbeat_alerts())]
 
 
 def _other_certificates(settings: AgentSettings) -> Iterator[CertificateDates]:

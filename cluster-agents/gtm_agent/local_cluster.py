@@ -12,6 +12,7 @@ from msgspec import UNSET
 from prometheus_client import CollectorRegistry
 
 from gtm.model.ids import ServiceKey
+from gtm.model.problem import Problem
 from gtm.model.report import ClusterProfile
 from gtm.model.server_certificate import OverdueServerCertificate
 from gtm.model.vote import NetworkPolicyConflict
@@ -325,12 +326,12 @@ class AgentLocalComponents:
     def pods_without_sidecar(self) -> tuple[str, ...]:
         return self._missed_pods.pod_names if self._missed_pods else ()
 
-    def alerts(self) -> list[str]:
+    def alerts(self) -> list[Problem]:
         source_alerts = (
             self.source.alerts() if isinstance(self.source, StaticSource | KubernetesSource) else []
         )
         certificate_alerts = self._certificates.alerts() if self._certificates else []
-        return [*source_alerts, *certificate_alerts, *self.observer.alerts()]
+        return [*source_alerts, *map(Problem, (*certificate_alerts, *self.observer.alerts()))]
 
     def services_with_refused_ports(self) -> tuple[str, ...]:
         return tuple(sorted({*self._refused_ports.services(), *self._ejected_ports.services()}))

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 from gtm.model.ids import DocumentKey
 from gtm.model.plan import RoutingPlan
+from gtm.model.problem import Problem
 from gtm.model.world import World
 from gtm.runtime.retry import Backoff
 from gtm.runtime.waiting import wait_for_event
@@ -62,7 +63,7 @@ class Manager(Protocol):
         """Return the assignment digests by cluster. Empty if this process serves no agents."""
         ...
 
-    def faults(self) -> list[str]:
+    def faults(self) -> list[Problem]:
         """Return what this process failed to plan, build or publish, with the reasons."""
         ...
 

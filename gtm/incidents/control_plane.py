@@ -17,7 +17,8 @@ from gtm.incidents.wording import RUNBOOK, as_sentence, message_fingerprint
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.pending_deletions import fleet_pending_deletions
 from gtm.model.plan import Liveness, RoutingPlan
-from gtm.model.process_alert import AlertKind, ProcessAlert, as_alert, stored_alert
+from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 
@@ -94,29 +95,29 @@ def process_incidents(world: World, process_facts: LocalProcessHealth) -> Iterat
                 next_step=problem.next_step,
                 subject=problem.subject if problem.kind == "process-fault" else UNSET,
             )
-    for error in map(as_alert, process_facts.errors):
-        if error.kind is AlertKind.NAME_SERVERS_DIFFER:
+    for error in process_facts.errors:
+        if error.kind == AlertKind.NAME_SERVERS_DIFFER:
             yield name_server_incident(error, world, has_peers=len(process_facts.nodes) > 1)
             continue
-        if error.kind is AlertKind.FILE_HELD:
+        if error.kind == AlertKind.FILE_HELD:
             yield _held_file_incident(error)
             continue
         fix = (
             f"Correct {error.subject}. gtm loads it when you save it."
-            if error.kind is AlertKind.FILE_REJECTED
+            if error.kind == AlertKind.FILE_REJECTED
             else _geoip_fix(error, process_facts.process_name)
             or f"See the log of {process_facts.process_name}."
         )
-        incident = incident_from_text("process-fault", process_facts.process_name, error, fix)
-        if error.kind is AlertKind.OUTAGE:
+        incident = incident_from_text("process-fault", process_facts.process_name, str(error), fix)
+        if error.kind == AlertKind.OUTAGE:
             next_step = f"Correct or delete {error.subject}." if error.subject else fix
             incident = replace(incident, severity=IncidentSeverity.CRITICAL, next_step=next_step)
-        yield replace(incident, subject=error.subject if error.kind is AlertKind.SECONDARY else "")
+        yield replace(incident, subject=error.subject if error.kind == AlertKind.SECONDARY else "")
     for alert in process_facts.forecast_alerts:
         yield incident_from_text("capacity-forecast", "demand", alert, f"See {RUNBOOK}.")
 
 
-def _held_file_incident(alert: ProcessAlert) -> Incident:
+def _held_file_incident(alert: Problem) -> Incident:
     return Incident(
         id="deletion-pending/file",
         kind="deletion-pending",
@@ -128,8 +129,8 @@ def _held_file_incident(alert: ProcessAlert) -> Incident:
     )
 
 
-def _geoip_fix(alert: ProcessAlert, process_name: str) -> str:
-    if alert.kind is not AlertKind.GEOIP_FILE:
+def _geoip_fix(alert: Problem, process_name: str) -> str:
+    if alert.kind != AlertKind.GEOIP_FILE:
         return ""
     return (
         f"Put a city or country file in MMDB format at that path on {process_name}, or correct "
@@ -271,8 +272,8 @@ def _check_error_advice(check_error: str) -> str:
 def _task_problems(process_name: str, heartbeat: WitnessHeartbeat) -> Iterator[_HeartbeatProblem]:
     kinds = iter(heartbeat.task_alert_kinds or ())
     for text in heartbeat.task_alerts or ():
-        alert = stored_alert(text, next(kinds, ""))
-        if alert.kind is AlertKind.KUBERNETES:
+        alert = Problem(text, kind=next(kinds, ""))
+        if alert.kind == AlertKind.KUBERNETES:
             yield _HeartbeatProblem(
                 "kubernetes-unreadable",
                 process_name,
@@ -284,7 +285,7 @@ def _task_problems(process_name: str, heartbeat: WitnessHeartbeat) -> Iterator[_
         summary = f"{process_name if heartbeat.roles else f'the agent of {process_name}'}: {alert}"
         yield _HeartbeatProblem(
             "process-fault",
-            f"{process_name}/{message_fingerprint(alert)}",
+            f"{process_name}/{message_fingerprint(text)}",
             summary,
             "",
             _geoip_fix(alert, process_name) or "Its log has the details.",

@@ -3,10 +3,11 @@
 
 from collections.abc import Iterator, Sequence
 
-from gtm.incidents.wording import NAME_SERVERS_DIFFER, abbreviate_names, failback_command
+from gtm.incidents.wording import abbreviate_names, failback_command
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.name_servers import Disagreement
-from gtm.model.process_alert import AlertKind, ProcessAlert
+from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 
 
 def disagreement_incidents(disagreements: Sequence[Disagreement]) -> Iterator[Incident]:
@@ -41,13 +42,14 @@ def describe_disagreement(group: Sequence[Disagreement]) -> str:
         addresses = abbreviate_names(sorted({each.subject for each in group}))
         return f"{services}: {first.server} keeps answering with {addresses}, which this node sees as failed"
     theirs, own = (", ".join(sites) or "no site" for sites in (first.theirs, first.own))
-    return f"{services}{NAME_SERVERS_DIFFER}{first.server} answers {theirs}, and this node answers {own}"
+    answers = f"{first.server} answers {theirs}, and this node answers {own}"
+    return f"{services}: the name servers disagree: {answers}"
 
 
-def disagreement_alert(disagreement: Disagreement) -> ProcessAlert:
+def disagreement_alert(disagreement: Disagreement) -> Problem:
     """Describe one disagreement as an error of this node."""
     kind = AlertKind.OTHER if disagreement.cause == "failed-address" else AlertKind.NAME_SERVERS_DIFFER
-    return ProcessAlert(describe_disagreement([disagreement]), kind, disagreement.service)
+    return Problem(describe_disagreement([disagreement]), kind=kind, subject=disagreement.service)
 
 
 def _advice(incident_id: str, first: Disagreement, services: Sequence[str]) -> str:

@@ -16,7 +16,7 @@ from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.name_servers import NameServerCheck
 from gtm.model.override import is_address_or_host_name
 from gtm.model.plan import RoutingPlan
-from gtm.model.process_alert import as_alert
+from gtm.model.problem import Problem
 from gtm.model.vote import DroppedDnsAddresses
 from gtm.model.world import World
 
@@ -86,9 +86,9 @@ def _incomplete_drain_incidents(checks: Sequence[NameServerCheck]) -> Iterator[I
         )
 
 
-def name_server_incident(alert: str, world: World, *, has_peers: bool) -> Incident:
+def name_server_incident(alert: Problem, world: World, *, has_peers: bool) -> Incident:
     """Describe two `gtm up` nodes that answer with different sites."""
-    service = as_alert(alert).subject
+    service = alert.subject
     resources = world.global_services()
     if any(str(key) == service and not each.spec.routing.single_active for key, each in resources.items()):
         effect = "A client's site depends on the name server that it asks."
@@ -101,10 +101,10 @@ def name_server_incident(alert: str, world: World, *, has_peers: bool) -> Incide
             "With singleActive: manual, run one node and make the other name servers its secondaries."
         )
     return Incident(
-        id=f"name-servers-differ/{service}/{message_fingerprint(alert)}",
+        id=f"name-servers-differ/{service}/{message_fingerprint(alert.message)}",
         kind="name-servers-differ",
         severity=IncidentSeverity.CRITICAL,
-        summary=str(alert),
+        summary=alert.message,
         services=(service,),
         effect=effect,
         reaction="The nodes share no state, so each keeps its answer.",

@@ -16,10 +16,6 @@ RUNBOOK = "docs/operations/incidents.md#incident-kinds"
 MAX_NAMED = 3
 CHECK_RELEASE = "Check the service's last release and its dependencies."
 """The first advice for a failing service, unless it has recent changes."""
-NAME_SERVERS_DIFFER = ": the name servers disagree: "
-"""Follows the service's name in an alert of `gtm up`."""
-FILE_REJECTED = " is rejected, and its last good version stays in effect: "
-"""Separates the path from the errors in the message about an invalid resource file."""
 
 
 def alert_text(incident: Incident) -> str:

@@ -31,6 +31,7 @@ from gtm.identity.spiffe_id import OPERATOR
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.errors import ConfigError, StoreUnavailable
 from gtm.model.plan import RoutingPlan
+from gtm.model.problem import Problem
 from gtm.model.world import World
 from gtm.monitor.witness.peer_lineages import PeerLineages
 from gtm.runtime.waiting import cancel_and_wait, wait_for_event
@@ -106,7 +107,7 @@ class BreakGlassBackend:
         """Return no digests, because no agent is served."""
         return {}
 
-    def faults(self) -> list[str]:
+    def faults(self) -> list[Problem]:
         """Return no errors, because a planning failure ends the command."""
         return []
 

@@ -15,7 +15,8 @@ from gtm.manager.outputs.dns import AnswerOutput
 from gtm.manager.outputs.first_answers import FirstAnswers
 from gtm.manager.outputs.local_answers import LocalCheckTracker
 from gtm.manager.settings import ManagerSettings, StandaloneSettings
-from gtm.model.process_alert import AlertKind, ProcessAlert
+from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 from gtm.monitor.witness.loop import WitnessLoop
 from gtm.monitor.witness.settings import witness_timing
 from gtm.runtime.sockets import is_missing_address
@@ -98,8 +99,8 @@ class DnsService:
             if is_missing_address(host)
         ]
 
-    def faults(self) -> list[str]:
-        """Return a message for each current failure to build, save or transfer the answers."""
+    def faults(self) -> list[Problem]:
+        """Return each current failure to build, save or transfer the answers."""
         errors = []
         if self.answers.error:
             errors.append(f"DNS workers are serving an outdated answer table: {self.answers.error}")
@@ -108,7 +109,10 @@ class DnsService:
                 f"cannot save the DNS answers; a restart would load older ones: {self.pool.disk_error}"
             )
         secondaries = self._secondaries.alerts.items()
-        return [*errors, *(ProcessAlert(text, AlertKind.SECONDARY, server) for server, text in secondaries)]
+        return [
+            *map(Problem, errors),
+            *(Problem(text, kind=AlertKind.SECONDARY, subject=server) for server, text in secondaries),
+        ]
 
     def _report_secondaries(self, secondary_alerts: Mapping[str, str]) -> None:
         self._witness.heartbeat_lease.secondary_alerts = dict(secondary_alerts)

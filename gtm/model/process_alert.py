@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The errors that a process reports about itself. Decisions read the kind and the subject, not the text."""
+"""The kinds of `Problem` that a process reports about itself."""
 
 from enum import StrEnum
-from typing import Self
 
 
 class AlertKind(StrEnum):
+    """Heartbeats store these values. A newer release may know more of them."""
+
     ETCD_FULL = "etcd-full"
     """etcd rejects writes, as opposed to running out of space soon."""
     FILE_REJECTED = "file-rejected"
@@ -23,25 +24,3 @@ class AlertKind(StrEnum):
     OUTAGE = "outage"
     """A plan or a configuration is not in effect. The subject is the invalid resource, if one is known."""
     OTHER = "other"
-
-
-class ProcessAlert(str):
-    """A message with its kind and subject. Store `str(alert)`: msgspec encodes no subclass of str."""
-
-    kind: AlertKind
-    subject: str
-
-    def __new__(cls, text: str, kind: AlertKind = AlertKind.OTHER, subject: str = "") -> Self:
-        alert = super().__new__(cls, text)
-        alert.kind, alert.subject = kind, subject
-        return alert
-
-
-def as_alert(text: str) -> ProcessAlert:
-    """Return an error of this process. A plain string has no particular kind."""
-    return text if isinstance(text, ProcessAlert) else ProcessAlert(text)
-
-
-def stored_alert(text: str, kind: str) -> ProcessAlert:
-    """Return an alert in a heartbeat. A newer release may know more kinds."""
-    return ProcessAlert(text, next((each for each in AlertKind if each == kind), AlertKind.OTHER))

@@ -29,6 +29,7 @@ from gtm.manager.planning.cycle import Cycle
 from gtm.manager.settings import StandaloneSettings
 from gtm.model.errors import ConfigError, NotSaved
 from gtm.model.name_servers import NameServerCheck
+from gtm.model.problem import Problem
 from gtm.runtime.retry import Backoff
 from gtm.runtime.supervision import Task
 from gtm.runtime.telemetry.process import register_process_metrics
@@ -184,13 +185,12 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
     def outage_checks(self) -> None:
         """Tell the API that the embedded store has no outages."""
 
-    def faults(self) -> list[str]:
-        """Return a message for each current failure to load, plan, publish or save."""
+    def faults(self) -> list[Problem]:
+        """Return each current failure to load, plan, publish or save."""
         errors = [self._sync.load_error] if self._sync.load_error else []
         if self._database.save_error:
-            errors.append(
-                f"{self._database.save_error}. Failover works, but a restart would lose recent changes"
-            )
+            message = f"{self._database.save_error}. Failover works, but a restart would lose recent changes"
+            errors.append(Problem(message))
         return [*errors, *self._peer_answers.alerts, *super().faults()]
 
     async def serve(self) -> None:
@@ -233,7 +233,9 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         if self._sync.errors:
             raise ConfigError([f"{self._file}: {error}" for error in self._sync.errors])
         if not has_answers:
-            raise ConfigError([f"no DNS answers were ready after {_TAKEOVER_S:g} s", *self.faults()])
+            raise ConfigError(
+                [f"no DNS answers were ready after {_TAKEOVER_S:g} s", *map(str, self.faults())]
+            )
         self.pool.keeps_workers = True  # after a failure, the predecessor retires them without a loss
         await self.pool.start_workers(predecessor.dns_sockets)
         await predecessor.commit()

@@ -21,13 +21,13 @@ from gtm.control.writes.file_ownership import keys_left_out
 from gtm.control.writes.name_removals import find_name_removal
 from gtm.control.writes.plan_change import prepare
 from gtm.dns.zones.size_limits import check_zone_sizes
-from gtm.incidents.wording import FILE_REJECTED
 from gtm.model.document import Document, Witness
 from gtm.model.errors import ConfigError, StaleWrite, StoreUnavailable
 from gtm.model.hosts.removals import NameRemoval
 from gtm.model.ids import DocumentKey
 from gtm.model.persistent_map import Map
-from gtm.model.process_alert import AlertKind, ProcessAlert
+from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 from gtm.model.world import World
 from gtm.policy.finding import Severity
 from gtm.policy.load import LoadedManifest, ValidatedResources, load_manifest_text
@@ -137,7 +137,7 @@ class FileSync:
         """Set after the first attempt to apply the file."""
         self.errors: Sequence[str] = ()
         """All errors of the file's current content."""
-        self.load_error = ""
+        self.load_error: Problem | None = None
         """Why the file's current content is not in effect, or empty."""
 
     async def prepare(self) -> None:
@@ -223,8 +223,8 @@ class FileSync:
 
     def _hold(self, file_text: str, removal: NameRemoval) -> None:
         self.errors, self._held_text = (), file_text
-        self.load_error = ProcessAlert(
-            f"{self._path} is held: {removal}", AlertKind.FILE_HELD, str(self._path)
+        self.load_error = Problem(
+            f"{self._path} is held: {removal}", kind=AlertKind.FILE_HELD, subject=str(self._path)
         )
         _log.warning(
             "file_held", file=str(self._path), reason=str(removal), remedy="correct it, or gtm confirm"
@@ -250,7 +250,7 @@ class FileSync:
             await self._store.commit((), (record,))
         await self._read_record()
         self._applied_text, self._held_text = text, None
-        self.load_error, self.errors = "", ()
+        self.load_error, self.errors = None, ()
         await self._confirm_deletions()
         _log.info(
             "file_loaded",
@@ -304,8 +304,8 @@ class FileSync:
         shown = [error.removeprefix("error: ") for error in errors[:_SHOWN_ERRORS]]
         if len(errors) > len(shown):
             shown.append(f"and {len(errors) - len(shown)} more errors")
-        text = f"{self._path}{FILE_REJECTED}{'; '.join(shown)}"
-        self.load_error = ProcessAlert(text, AlertKind.FILE_REJECTED, str(self._path))
+        text = f"{self._path} is rejected, and its last good version stays in effect: {'; '.join(shown)}"
+        self.load_error = Problem(text, kind=AlertKind.FILE_REJECTED, subject=str(self._path))
         for error in errors:
             _log.error("file_rejected", file=str(self._path), error=error, kept="the last good version")
 

@@ -26,6 +26,7 @@ from gtm.model.document import GlobalServiceSpec
 from gtm.model.ids import ServiceKey
 from gtm.model.name_servers import Disagreement
 from gtm.model.plan import RoutingPlan, ServicePlan
+from gtm.model.problem import Problem
 from gtm.model.world import World
 from gtm.routing.inputs.fleet import fleet_inputs_of
 from gtm.settings.address import DialAddress
@@ -110,7 +111,7 @@ class PeerAnswers:
         self._refreshing = asyncio.Lock()
         self._reported: dict[str, _Answers] = {}
         self._others: dict[str, _Other] = {}
-        self.alerts: list[str] = []
+        self.alerts: list[Problem] = []
         """One message for each single-active service in conflict, because each needs its own decision."""
         self.disagreements: list[Disagreement] = []
         """The lasting conflicts of all other services."""

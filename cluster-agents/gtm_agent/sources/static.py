@@ -11,6 +11,7 @@ import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
 from gtm.model.errors import ConfigError
+from gtm.model.problem import Problem
 from gtm.runtime.files.watcher import POLL_S, FileWatcher
 from gtm.settings.load import load_settings
 from gtm_agent.services import DiscoveredServices
@@ -68,11 +69,12 @@ class StaticSource:
         """Say whether etcd holds service reports of this cluster, which an empty file would withdraw."""
         self._has_reports = has_stored_service_reports
 
-    def alerts(self) -> list[str]:
+    def alerts(self) -> list[Problem]:
         """Return an alert while the file is rejected. It omits the errors, which may quote a secret."""
         if not self._is_rejected:
             return []
-        return [f"{self._path} is rejected as empty, unreadable or invalid; its last services stay in effect"]
+        effect = "its last services stay in effect"
+        return [Problem(f"{self._path} is rejected as empty, unreadable or invalid; {effect}")]
 
     async def run(self, on_services: Callable[[DiscoveredServices], None]) -> None:
         """Report the services as soon as they are known, and after every change; never returns."""

@@ -178,8 +178,8 @@ async def test_the_alert_omits_the_content_and_ends_when_the_file_is_restored(pa
     _write(path, "services: s3cret")
     await eventually(source.alerts)
     (alert,) = source.alerts()
-    assert f"{path} is rejected" in alert
-    assert "s3cret" not in alert
+    assert f"{path} is rejected" in alert.message
+    assert "s3cret" not in str(alert)
     assert registry.get_sample_value("gtm_source_file_rejected") == 1
     _write(path, FILE)
     await eventually(lambda: not source.alerts())

@@ -27,7 +27,8 @@ from gtm.model.document import ClientMapSpec
 from gtm.model.errors import ConfigError
 from gtm.model.geography.areas import AREAS
 from gtm.model.geography.countries import COUNTRIES_BY_AREA
-from gtm.model.process_alert import AlertKind, ProcessAlert
+from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 from gtm.runtime.files.atomic import replacing, write_file
 from gtm.runtime.files.changes import file_stamp, has_active_writer
 from gtm.runtime.retry import Backoff
@@ -82,8 +83,8 @@ class BackgroundGeography(GeographyCache):
         """Whether the last read failed, which `alerts` reports."""
         return bool(self._read_error)
 
-    def alerts(self) -> list[str]:
-        """Return a message if the file cannot be read, and one if its table cannot be saved."""
+    def alerts(self) -> list[Problem]:
+        """Return a problem if the file cannot be read, and one if its table cannot be saved."""
         if self._spec is None:
             return []
         effect = "The last table that was read stays in effect"
@@ -91,9 +92,9 @@ class BackgroundGeography(GeographyCache):
             effect = f"Clients that match no prefix count as {self._spec.fallback_locality}"
         if self.is_provisional(self._spec):
             effect += ", with the short TTL"
-        alert = ProcessAlert(f"ClientMap: {self._read_error}. {effect}", self._read_error_kind)
-        alerts: list[str] = [alert] if self._read_error else []
-        return [*alerts, self._save_error] if self._save_error else alerts
+        alert = Problem(f"ClientMap: {self._read_error}. {effect}", kind=self._read_error_kind)
+        alerts = [alert] if self._read_error else []
+        return [*alerts, Problem(self._save_error)] if self._save_error else alerts
 
     def follow(self, spec: ClientMapSpec | None) -> None:
         """Set the client map in effect."""

@@ -9,7 +9,8 @@ from dataclasses import dataclass
 from functools import lru_cache
 
 from gtm.health.write_order import rank_by_affinity
-from gtm.model.process_alert import AlertKind, ProcessAlert
+from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 from gtm.model.world import World
 
 
@@ -32,25 +33,25 @@ def live_managers(world: World) -> frozenset[str]:
     )
 
 
-def withheld_alert(cluster: str, reason: str) -> ProcessAlert:
+def withheld_alert(cluster: str, reason: str) -> Problem:
     text = (
         f"assignment of {cluster} is withheld, so its gateways follow no failover, drain or policy: {reason}"
     )
-    return ProcessAlert(text, AlertKind.OUTAGE)
+    return Problem(text, kind=AlertKind.OUTAGE)
 
 
-def withheld_assignment_messages(world: World, clusters_built_here: Collection[str]) -> list[str]:
-    """Return a message for each assignment that another manager withholds and this one does not build."""
-    messages: list[str] = []
+def withheld_assignment_alerts(world: World, clusters_built_here: Collection[str]) -> list[Problem]:
+    """Return a problem for each assignment that another manager withholds and this one does not build."""
+    alerts: list[Problem] = []
     for name, heartbeat in world.heartbeats.items():
         if not heartbeat.withheld_assignments or "manager" not in (heartbeat.roles or ()):
             continue
-        messages += [
+        alerts += [
             withheld_alert(cluster, f"run `gtm status` against manager {name} for the reason")
             for cluster in heartbeat.withheld_assignments
             if cluster not in clusters_built_here
         ]
-    return sorted(messages)
+    return sorted(alerts)
 
 
 @lru_cache(maxsize=2)

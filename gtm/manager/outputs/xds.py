@@ -23,7 +23,8 @@ from gtm.manager.runtime.offload import Offloader
 from gtm.model.document import ClientMapSpec
 from gtm.model.errors import ConfigError
 from gtm.model.ids import Position
-from gtm.model.process_alert import AlertKind, ProcessAlert
+from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 from gtm.runtime.supervision import log_and_suppress
 from gtm.runtime.waiting import wait_for_event
 from gtm.xds.resource import ASSIGNMENT
@@ -150,7 +151,7 @@ class AssignmentOutput:
         self._wake = asyncio.Event()
         self._offloader = Offloader[dict[str, _BuildResult]]("assignments")
         self.digests: dict[str, str] = {}
-        self.faults: dict[str, tuple[str, ...]] = {}
+        self.faults: dict[str, tuple[Problem, ...]] = {}
         self.findings: dict[str, tuple[str, ...]] = {}
         self._build_seconds = Histogram(
             "gtm_assignment_build_seconds", "Time to build one assignment", registry=registry
@@ -166,14 +167,14 @@ class AssignmentOutput:
         """Whether every assignment that this manager keeps is built from the latest cycle."""
         return not self._queue
 
-    def closures(self) -> list[str]:
-        """Return a message for each invalid patch or exception that makes gateways fail requests."""
+    def closures(self) -> list[Problem]:
+        """Return a problem for each invalid patch or exception that makes gateways fail requests."""
         problems = {problem for each in self._assignments.values() for problem in each.patch_problems}
         failures = self._translation_input.catalog.failure_messages if self._translation_input else ()
         return [
-            *(ProcessAlert(message, AlertKind.OUTAGE) for message in failures),
+            *(Problem(message, kind=AlertKind.OUTAGE) for message in failures),
             *(
-                ProcessAlert(str(problem), AlertKind.OUTAGE, str(problem.envoy_filter_key))
+                Problem(str(problem), kind=AlertKind.OUTAGE, subject=str(problem.envoy_filter_key))
                 for problem in sorted(problems)
                 if problem.fails_requests
             ),

@@ -19,7 +19,7 @@ from gtm import __version__
 from gtm.model.errors import FatalError, StaleWrite
 from gtm.model.expiry import CertificateDates
 from gtm.model.problem import Problem
-from gtm.model.process_alert import as_alert
+from gtm.model.process_alert import AlertKind
 from gtm.model.server_certificate import OverdueServerCertificate, merge_by_certificate
 from gtm.model.vote import DroppedDnsAddresses, LateChecks, NetworkPolicyConflict, WitnessHeartbeat
 from gtm.runtime.memory_limit import memory_limit_mib
@@ -65,7 +65,7 @@ class HeartbeatLease:
         """Returns the Unix time since which no manager has served this process, or None if not applicable."""
         self.withheld_assignments: Callable[[], Sequence[str]] = tuple
         """Returns the clusters whose assignments this manager cannot build."""
-        self.task_alerts: Callable[[], Sequence[str]] = tuple
+        self.task_alerts: Callable[[], Sequence[Problem]] = tuple
         """Returns an alert for each of this process's background tasks that failed recently."""
         self.dns_listeners: tuple[tuple[str, int], ...] = ()
         """The addresses on which this process serves DNS."""
@@ -212,7 +212,7 @@ class HeartbeatLease:
             unreached_load_balancers=self.unreached_load_balancers or UNSET,
             secondary_alerts=self.secondary_alerts or UNSET,
             task_alerts=tuple(map(str, task_alerts)) or UNSET,
-            task_alert_kinds=tuple(as_alert(alert).kind.value for alert in task_alerts) or UNSET,
+            task_alert_kinds=tuple(str(alert.kind or AlertKind.OTHER) for alert in task_alerts) or UNSET,
             dns_listeners=self.dns_listeners or UNSET,
             unqueried_names=self.unqueried_names() or UNSET,
             removed_names=self.removed_names() or UNSET,

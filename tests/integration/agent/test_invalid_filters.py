@@ -8,7 +8,7 @@ from functools import partial
 import aiohttp
 import pytest
 
-from gtm.model.process_alert import AlertKind, as_alert
+from gtm.model.process_alert import AlertKind
 from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.protocol import Delete, Put
@@ -111,5 +111,5 @@ async def test_a_drain_and_a_policy_take_effect_beside_each_invalid_filter_also_
             await come_to("only the invalid route fails", is_restricted=False, shop=503, path="/legacy")
             await store.commit((), RESTRICT)
             await come_to("a change after the restart", is_restricted=True)
-            outages = [each for each in map(as_alert, manager.faults()) if each.kind is AlertKind.OUTAGE]
+            outages = [each for each in manager.faults() if each.kind is AlertKind.OUTAGE]
             assert [each.subject for each in outages] == ["EnvoyFilter/shop/route"]

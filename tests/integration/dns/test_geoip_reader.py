@@ -63,7 +63,7 @@ async def test_the_saved_table_outlasts_a_missing_file_and_edited_localities(tmp
         assert locality(geography, edited) == "western-europe"
         assert (geography.is_provisional(spec), geography.is_provisional(edited)) == (False, True)
         await until(lambda: bool(geography.alerts()))
-        assert "No such file or directory" in geography.alerts()[0]
+        assert "No such file or directory" in geography.alerts()[0].message
         assert geography.alerts()[0].kind == "geoip-file"
         (tmp_path / "away.mmdb").rename(tmp_path / "city.mmdb")
         await until(lambda: locality(geography, edited) == "germany")
@@ -79,7 +79,7 @@ async def test_a_file_without_locations_keeps_the_last_table(tmp_path):
         await until((tmp_path / SAVED_TABLE).exists)
         write_mmdb(tmp_path / "city.mmdb", {"10.0.0.0/8": {"autonomous_system_number": 64500}})
         await until(lambda: bool(geography.alerts()))
-        assert "lacks the location fields" in geography.alerts()[0]
+        assert "lacks the location fields" in geography.alerts()[0].message
         assert geography.alerts()[0].kind == "geoip-file"
         assert locality(geography, spec) == "western-europe"
 
@@ -102,7 +102,7 @@ async def test_a_table_that_cannot_be_saved_is_used(tmp_path):
     (tmp_path / SAVED_TABLE).mkdir()
     async with following(tmp_path, spec) as geography:
         await until(lambda: bool(geography.alerts()))
-        assert geography.alerts()[0].startswith("cannot save")
+        assert geography.alerts()[0].message.startswith("cannot save")
         assert locality(geography, spec) == "western-europe"
 
 
@@ -124,7 +124,7 @@ async def test_a_killed_reader_raises_an_alert(tmp_path):
             assert geography.is_first_read_pending
             os.kill(pid, signal.SIGKILL)
             await until(lambda: bool(geography.alerts()))
-        assert "ended with SIGKILL" in geography.alerts()[0]
+        assert "ended with SIGKILL" in geography.alerts()[0].message
         assert not geography.is_first_read_pending
         geography.follow(None)
         assert not geography.alerts()

@@ -30,7 +30,7 @@ async def test_a_manager_survives_the_failure_of_each_task(stage):
             assert {"planning", "witness", "answers", "assignments", "rollouts", "federation"} <= set(names)
             for name in names:
                 await tasks.fail(name)
-                assert f"{name} failed and was restarted: RuntimeError: injected" in app.faults()
+                assert f"{name} failed and was restarted: RuntimeError: injected" in map(str, app.faults())
 
             async def failed_over():
                 first, second = await stage.settled(node, other)

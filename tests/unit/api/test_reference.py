@@ -56,7 +56,7 @@ class Nobody:
     def assignment_digests(self) -> dict[str, str]:
         return {}
 
-    def faults(self) -> list[str]:
+    def faults(self):
         return []
 
     def findings(self) -> list[str]:

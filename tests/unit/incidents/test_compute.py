@@ -18,13 +18,14 @@ from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.resources import routing_findings
 from gtm.incidents.rollouts import ROLLBACK_SHOWN_S
-from gtm.incidents.wording import FILE_REJECTED, NAME_SERVERS_DIFFER, alert_text, describe_traffic_split
+from gtm.incidents.wording import alert_text, describe_traffic_split
 from gtm.model.document import HTTPRoute, Rollout, Routing
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
-from gtm.model.process_alert import AlertKind, ProcessAlert
+from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 from gtm.model.rollout import RolloutPhase, RolloutRecord, RolloutStep, RolloutWave
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
@@ -316,16 +317,23 @@ def test_a_drill_explains_an_incident_without_clusters_by_its_subject(incident_i
     assert bool(unexplained_alerts(status, scenario("drain, cluster: eu"), is_lab=True)) == aborts
 
 
-@pytest.mark.parametrize("text", [f"a{FILE_REJECTED}b", f"a{NAME_SERVERS_DIFFER}b", "ClientMap: maxmind: a"])
+@pytest.mark.parametrize(
+    "text",
+    [
+        "a is rejected, and its last good version stays in effect: b",
+        "a: the name servers disagree: b",
+        "ClientMap: maxmind: a",
+    ],
+)
 def test_an_error_that_quotes_another_kind_of_error_keeps_its_own_kind(text):
-    (incident,) = of(scripted(), errors=[text])
+    (incident,) = of(scripted(), errors=[Problem(text)])
     assert (incident.kind, incident.subject) == ("process-fault", "")
     assert incident.next_step.startswith("See the log")
 
 
 @pytest.mark.parametrize("kind", AlertKind)
 def test_the_incident_of_a_typed_error_can_be_encoded(kind):
-    (incident,) = of(scripted(), errors=[ProcessAlert("reworded", kind, "shop/web")])
+    (incident,) = of(scripted(), errors=[Problem("reworded", kind=kind, subject="shop/web")])
     assert msgspec.json.decode(msgspec.json.encode(incident), type=Incident) == incident
     assert incident.services == (("shop/web",) if kind is AlertKind.NAME_SERVERS_DIFFER else ())
     assert (incident.subject == "shop/web") == (kind is AlertKind.SECONDARY)
@@ -430,7 +438,9 @@ def test_a_policy_that_leaves_callers_no_cluster_is_one_incident(policy, expecte
 
 
 def test_a_rejected_file_says_to_correct_it_and_suggests_no_force():
-    (incident,) = of(scripted(), errors=[ProcessAlert("reworded", AlertKind.FILE_REJECTED, "/etc/gtm.yaml")])
+    (incident,) = of(
+        scripted(), errors=[Problem("reworded", kind=AlertKind.FILE_REJECTED, subject="/etc/gtm.yaml")]
+    )
     assert incident.next_step.startswith("Correct /etc/gtm.yaml.")
     refusal = "GlobalService/shop/web: comes from /etc/gtm.yaml; edit that file instead"
     assert describe_dry_run({"refused": [refusal]}, "written") == "would not be written"

@@ -14,7 +14,8 @@ from gtm.incidents.control_plane import LocalProcessHealth
 from gtm.installer.incident_baseline import FleetIncidentStatus, PreUpgradeIncidents, new_incident_summaries
 from gtm.model.document import Cluster, RegionTable
 from gtm.model.persistent_map import Map
-from gtm.model.process_alert import AlertKind, ProcessAlert
+from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 from gtm.model.vote import WitnessHeartbeat
 from gtm.routing.compute import compute_plan
 from gtm.routing.explain import explain_service
@@ -143,7 +144,7 @@ def test_a_region_or_a_round_trip_time_locates_a_site():
 
 
 def test_an_unreadable_geoip_file_names_its_fix():
-    alert = ProcessAlert("reworded", AlertKind.GEOIP_FILE)
+    alert = Problem("reworded", kind=AlertKind.GEOIP_FILE)
     world = fleet(regional_service(CLOUD_REGIONS), area_map())
     facts = LocalProcessHealth(process_name="local", errors=[alert])
     (incident,) = compute_incidents(world, compute_plan(world)[0], facts)

@@ -254,7 +254,7 @@ async def test_a_fault_in_one_cluster_doesnt_stop_the_others(world: World) -> No
     assert "assignment_not_built" in [line["event"] for line in logs]
     assert sorted(output.digests) == ["ap", "us"]
     assert board.get(assignment_view_name("eu")) is None
-    assert "a gateway of lead" in output.faults["eu"][0]
+    assert "a gateway of lead" in output.faults["eu"][0].message
     assert not output.faults["us"]
 
 

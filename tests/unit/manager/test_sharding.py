@@ -15,7 +15,7 @@ from rich.console import Console
 from gtm.cli.commands.inspect.status import gateways_table
 from gtm.incidents.control_plane import process_incidents
 from gtm.incidents.facts import LocalProcessHealth
-from gtm.manager.outputs.sharding import ManagerShard, withheld_assignment_messages
+from gtm.manager.outputs.sharding import ManagerShard, withheld_assignment_alerts
 from gtm.manager.outputs.xds import (
     KEEP_AFTER_DISCONNECT_S,
     AssignmentOutput,
@@ -97,10 +97,10 @@ def test_dns_nodes_and_agents_get_no_shard():
 
 def test_every_manager_reports_an_assignment_that_one_withholds():
     world = World(heartbeats=Map({"m2": replace(BEAT, withheld_assignments=("eu", "us"))}))
-    (message,) = withheld_assignment_messages(world, clusters_built_here={"us"})
-    assert "assignment of eu is withheld" in message
-    assert "m2" in message
-    (incident,) = process_incidents(World(), LocalProcessHealth(process_name="m1", errors=[message]))
+    (alert,) = withheld_assignment_alerts(world, clusters_built_here={"us"})
+    assert "assignment of eu is withheld" in alert.message
+    assert "m2" in alert.message
+    (incident,) = process_incidents(World(), LocalProcessHealth(process_name="m1", errors=[alert]))
     assert incident.severity is IncidentSeverity.CRITICAL
 
 

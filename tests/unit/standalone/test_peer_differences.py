@@ -12,7 +12,8 @@ from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.peer_nodes import peer_incidents
 from gtm.model.name_servers import NodeStatus
 from gtm.model.override import Action, Override
-from gtm.model.process_alert import AlertKind, ProcessAlert
+from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 from gtm.policy.load import load_documents
 from gtm.standalone.peers._monitor import PeerHistory
 from gtm.standalone.peers._summary import NodeSummary, override_effects, resource_digests
@@ -118,7 +119,7 @@ def test_name_servers_that_differ_in_a_manual_failback_get_the_failback_command(
     def incident(routing, *peers):
         text = resources().replace('"targets"', f'"routing": {json.dumps(routing)}, "targets"', 1)
         world = fleet(*load_documents(text)[0])
-        alert = ProcessAlert("reworded", AlertKind.NAME_SERVERS_DIFFER, "shop/www")
+        alert = Problem("reworded", kind=AlertKind.NAME_SERVERS_DIFFER, subject="shop/www")
         facts = LocalProcessHealth(errors=[alert], nodes=[NodeStatus(name="ns1", state="self"), *peers])
         (found,) = process_incidents(world, facts)
         return f"{found.effect} {found.next_step}"

@@ -18,7 +18,8 @@ from gtm.kubernetes.objects import KubernetesObject, ObjectChange
 from gtm.model.ids import ServiceKey
 from gtm.model.interception import ExportedKubernetesService
 from gtm.model.multicluster_service import ExportConflict
-from gtm.model.process_alert import AlertKind, ProcessAlert
+from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 from gtm.runtime.waiting import wait_for_event
 from gtm_agent.kubernetes.core_types import EndpointSlice, KubeService
 from gtm_agent.kubernetes.events import KubeEventSubject
@@ -161,7 +162,7 @@ class KubernetesSource:
             "gtm_source_faults", "Services that cannot be exported as configured", registry=registry
         ).set_function(lambda: len(inventory.errors))
 
-    def alerts(self) -> list[str]:
+    def alerts(self) -> list[Problem]:
         """Return one alert for all kinds that the agent cannot follow, with the first one's cause."""
         failures = {
             kind: reason
@@ -171,7 +172,7 @@ class KubernetesSource:
         if not failures:
             return []
         text = f"cannot follow {', '.join(failures)} in Kubernetes: {next(iter(failures.values()))}"
-        return [ProcessAlert(text, AlertKind.KUBERNETES)]
+        return [Problem(text, kind=AlertKind.KUBERNETES)]
 
     def service(self, key: ServiceKey) -> KubeService | None:
         """Return the last known state of a Service, whether or not it is exported."""

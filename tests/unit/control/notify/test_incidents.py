@@ -18,6 +18,7 @@ from gtm.model.ids import Position
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.persistent_map import Map
+from gtm.model.problem import Problem
 from gtm.model.rollout import RolloutPhase
 from gtm.model.vote import AddressVote, TargetVotes, WitnessHeartbeat
 from gtm.routing.compute import compute_plan
@@ -173,7 +174,7 @@ async def test_an_override_is_no_failover_and_no_recovery(fleet, reason):
 @pytest.mark.parametrize("ending", ["fixed", "died", "restarted"])
 async def test_a_fault_that_one_manager_sees_stays_open_while_that_manager_sees_it(fleet, ending):
     (fault,) = compute_incidents(
-        HEALTHY, fleet.plan, LocalProcessHealth(process_name="w-b", errors=["the disk is full"])
+        HEALTHY, fleet.plan, LocalProcessHealth(process_name="w-b", errors=[Problem("the disk is full")])
     )
     fleet.extra["w-b"] = [fault]
     assert outline(await fleet.run(300)) == [(OPENED, [fault.id], [])]

@@ -3,7 +3,8 @@ import pytest
 from prometheus_client import CollectorRegistry
 
 from gtm.model.errors import StoreUnavailable
-from gtm.model.process_alert import AlertKind, ProcessAlert
+from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 from gtm.model.vote import WitnessHeartbeat
 from gtm.monitor.witness.heartbeat_lease import HeartbeatLease, TakenOver
 from gtm.store.codec import decode
@@ -115,7 +116,7 @@ async def test_a_heartbeat_raises_while_the_store_is_unreachable_and_succeeds_af
 async def test_the_heartbeat_stores_the_kind_of_each_alert() -> None:
     store = MemoryStore()
     lease = tenure(store)
-    lease.task_alerts = lambda: ["plain", ProcessAlert("typed", AlertKind.GEOIP_FILE)]
+    lease.task_alerts = lambda: [Problem("plain"), Problem("typed", kind=AlertKind.GEOIP_FILE)]
     await lease.beat()
     stored = await heartbeat(store)
     assert stored is not None
