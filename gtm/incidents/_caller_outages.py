@@ -11,10 +11,18 @@ from dataclasses import dataclass
 
 from msgspec.structs import replace
 
+from gtm.incidents._change_references import (
+    ChangeReference,
+    references_in_remedy,
+    references_of,
+    references_to,
+    with_references,
+)
 from gtm.incidents._recent_changes import (
     changes_before,
     describe_change,
     describe_changes,
+    described_references,
     with_recent_changes,
 )
 from gtm.incidents.change_verdict import Harm, is_outage
@@ -265,7 +273,8 @@ def _joined(cause: Incident, outage: _Outage) -> Incident:
     if len(cause.effect) > _MAX_EFFECT_LENGTH:
         return joined
     changes = f" They began after the {describe_changes(outage.changes)}." if outage.changes else ""
-    return replace(joined, effect=f"{cause.effect} {_describe_failures([outage])}{changes}".lstrip())
+    joined = replace(joined, effect=f"{cause.effect} {_describe_failures([outage])}{changes}".lstrip())
+    return with_references(joined, references_of(cause) | described_references(outage.changes))
 
 
 def _describe_failures(outages: Sequence[_Outage]) -> str:
@@ -307,7 +316,7 @@ def _incident(outages: Sequence[_Outage], detail: Incident | None) -> Incident:
     is_critical = any(outage.is_critical for outage in outages) or (
         detail is not None and detail.severity is IncidentSeverity.CRITICAL
     )
-    return Incident(
+    incident = Incident(
         id=f"{kind}/{services[0]}",
         kind=kind,
         severity=IncidentSeverity.CRITICAL if is_critical else IncidentSeverity.WARNING,
@@ -318,6 +327,16 @@ def _incident(outages: Sequence[_Outage], detail: Incident | None) -> Incident:
         reaction=reaction,
         next_step=next_step,
     )
+    return with_references(incident, _change_references(changes))
+
+
+def _change_references(changes: Sequence[RecentChange]) -> set[ChangeReference]:
+    """The summary names the newest change, and the advice names those that are still in effect."""
+    in_effect = [change for change in changes if not change.undone_by]
+    references = references_to(changes[:1]) | described_references(in_effect)
+    if in_effect and in_effect[0].resources:
+        references |= references_in_remedy(in_effect[0])
+    return references
 
 
 def _change_reaction(change: RecentChange) -> str:

@@ -13,6 +13,12 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from gtm.incidents._change_references import (
+    ChangeReference,
+    references_in_remedy,
+    references_to,
+    with_references,
+)
 from gtm.incidents._recent_changes import changes_before
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.wording import abbreviate_names, as_sentence
@@ -240,14 +246,17 @@ def _explained(
         rest = f"{_UNEXPLAINED} {abbreviate_names(unexplained)}. {incident.next_step}"
         return replace(incident, next_step=f"{next_step} {rest}")
     resources = {str(closed.resource.key) for closed in closures}
+    references = set[ChangeReference]()
     for change in mistakes:
         if written := sorted(resources.intersection(change.resources)):
             next_step += (
                 f" Audit record {change.record} wrote {abbreviate_names(written)}. "
                 f"{change.remedy}, if that change was a mistake."
             )
+            references = references_to([change]) | references_in_remedy(change)
             break
-    return replace(incident, summary=_summary(closures[0]), reaction=_REACTION, next_step=next_step)
+    explained = replace(incident, summary=_summary(closures[0]), reaction=_REACTION, next_step=next_step)
+    return with_references(explained, references)
 
 
 def _with_fixes(next_step: str, closures: Iterable[ClosedAccess]) -> str:

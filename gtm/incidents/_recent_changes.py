@@ -1,11 +1,17 @@
 # SPDX-License-Identifier: Apache-2.0
 """Names the changes that preceded an incident, and says how to undo them."""
 
-import re
 from collections.abc import Sequence
 
 from msgspec.structs import replace
 
+from gtm.incidents._change_references import (
+    ChangeReference,
+    references_in_remedy,
+    references_of,
+    references_to,
+    with_references,
+)
 from gtm.incidents.change_verdict import may_have_caused
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.removed_names import names_removed_by, recorded_removals
@@ -65,8 +71,7 @@ def _is_suspect(
     previous = next((each for each in facts.previous_incidents if each.id == incident.id), None)
     if previous and world.clock - change.plan_time > WATCH_WINDOW_S:
         # The agents drop their baselines after the watch, so the finding from before that stays.
-        text = f"{previous.summary} {previous.next_step}"
-        return re.search(rf"\b(record|rollback) {change.record}\b", text) is not None
+        return any(reference.record == change.record for reference in references_of(previous))
     return start - change.plan_time <= ONSET_S
 
 
@@ -87,20 +92,26 @@ def with_recent_changes(incident: Incident, world: World, facts: LocalProcessHea
     ):
         incident = replace(incident, severity=IncidentSeverity.WARNING, may_be_intended=True)
     advice = f"Check the recent {describe_changes(changes)}. {changes[0].remedy}, if it is the cause."
+    references = references_of(incident) | described_references(changes) | references_in_remedy(changes[0])
     if incident.kind == "name-removed":
-        advice += _remedies_for_removals(changes[1:_MAX_NAMED], world, facts)
-    return replace(incident, next_step=f"{advice} {incident.next_step.removeprefix(CHECK_RELEASE).lstrip()}")
+        for change, host in _unintended_removals(changes[1:_MAX_NAMED], world, facts):
+            advice += f" Record {change.record} removed {host}. {change.remedy}."
+            references |= references_in_remedy(change)
+    next_step = f"{advice} {incident.next_step.removeprefix(CHECK_RELEASE).lstrip()}"
+    return with_references(replace(incident, next_step=next_step), references)
 
 
-def _remedies_for_removals(changes: Sequence[RecentChange], world: World, facts: LocalProcessHealth) -> str:
+def _unintended_removals(
+    changes: Sequence[RecentChange], world: World, facts: LocalProcessHealth
+) -> list[tuple[RecentChange, str]]:
     """All removed names share one incident, so undoing the newest change may not end it."""
     removals = recorded_removals(world, facts.recent_changes)
     host_by_record = {record: host for host, (record, _) in sorted(removals.items())}
-    return "".join(
-        f" Record {change.record} removed {host_by_record[change.record]}. {change.remedy}."
+    return [
+        (change, host_by_record[change.record])
         for change in changes
         if change.record in host_by_record and not change.intended
-    )
+    ]
 
 
 def describe_changes(changes: Sequence[RecentChange]) -> str:
@@ -109,6 +120,11 @@ def describe_changes(changes: Sequence[RecentChange]) -> str:
     if len(changes) > _MAX_NAMED:
         texts.append(f"{len(changes) - _MAX_NAMED} more")
     return f"{'change' if len(changes) == 1 else 'changes, newest first'}: {'; '.join(texts)}"
+
+
+def described_references(changes: Sequence[RecentChange]) -> set[ChangeReference]:
+    """Return the references in the text of `describe_changes`."""
+    return references_to(changes[:_MAX_NAMED])
 
 
 def describe_change(change: RecentChange) -> str:

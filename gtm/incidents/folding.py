@@ -5,12 +5,12 @@ Only the shown list is folded. The next cycle needs each incident's start, to te
 """
 
 import math
-import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
+from gtm.incidents._change_references import ChangeReference, references_of, with_references
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Incident, IncidentSeverity
 
@@ -19,7 +19,6 @@ _MAX_PER_KIND = 10
 _MAX_WITH_CHANGES = 100
 """Up to this many of a kind are listed, if each further one adds an audit record or a rollback command."""
 _MAX_QUOTED = 10
-_CHANGE_REFERENCE = re.compile(r"\b(?:record|rollback) \d+")
 _PER_SERVICE_KINDS = frozenset(
     {
         "service-down",
@@ -68,17 +67,19 @@ def fold_excess(incidents: Iterable[Incident]) -> list[Incident]:
     """Return the list to show. `incidents` are in the order of their urgency."""
     listed: list[Incident] = []
     counts = Counter[str]()
-    references, excess = defaultdict[str, set[str]](set), defaultdict[str, list[Incident]](list)
+    references = defaultdict[str, set[ChangeReference]](set)
+    excess = defaultdict[str, list[Incident]](list)
     for incident in incidents:
-        kind, text = incident.kind, f"{incident.summary} {incident.effect} {incident.next_step}"
-        added = set(_CHANGE_REFERENCE.findall(text.lower())) - references[kind]
+        kind = incident.kind
+        added = references_of(incident) - references[kind]
         if kind in _PER_SERVICE_KINDS and counts[kind] >= (_MAX_WITH_CHANGES if added else _MAX_PER_KIND):
             excess[kind].append(incident)
         else:
             listed.append(incident)
             counts[kind] += 1
             references[kind] |= added
-    return sorted([*listed, *map(_summarize, excess.values())], key=urgency)
+    shown = [*listed, *map(_summarize, excess.values())]
+    return sorted((with_references(incident, ()) for incident in shown), key=urgency)
 
 
 def _summarize(incidents: Sequence[Incident]) -> Incident:

@@ -3,6 +3,7 @@
 
 from collections.abc import Iterator, Sequence
 
+from gtm.incidents._change_references import references_in_remedy, references_to, with_references
 from gtm.incidents.change_verdict import Verdict, judge
 from gtm.incidents.wording import abbreviate_names, as_sentence
 from gtm.model.ids import ServiceName
@@ -44,9 +45,11 @@ def _incident(
     subject = f"{names}: {record} broke its calls" if names else f"{record} failed clients"
     effect = _OUTCOMES.get(change.undo_state or UndoState.UNDONE, "The change was not undone.")
     reaction = f"Record {change.undone_by} undid the change of {abbreviate_names(change.resources)}."
+    references = references_to([change])
     if change.undo_state is UndoState.NOT_UNDONE:
         summary, reaction = f"{subject}, and could not be undone", as_sentence(change.undo_detail)
         next_step = f"{change.remedy}."
+        references |= references_in_remedy(change)
     elif has_failed:
         summary = f"{subject}, and undoing it did not help"
         reaction += f" {as_sentence(change.undo_detail)}" if change.undo_detail else ""
@@ -57,7 +60,7 @@ def _incident(
         next_step = f"Correct the change {place}."
     if not change.undone_by and change.undo_state is not UndoState.NOT_UNDONE:
         reaction = "The undo was later rolled back, so the change is in effect again."
-    return Incident(
+    incident = Incident(
         id=f"{kind}/{change.record}",
         kind=kind,
         severity=IncidentSeverity.CRITICAL if is_failing else IncidentSeverity.WARNING,
@@ -68,3 +71,4 @@ def _incident(
         reaction=reaction,
         next_step=next_step,
     )
+    return with_references(incident, references)

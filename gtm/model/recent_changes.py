@@ -173,11 +173,16 @@ class RecentChange:
         return self.undo_state in (UndoState.WATCHING, UndoState.UNDONE)
 
     @property
+    def offers_rollback(self) -> bool:
+        """Whether the remedy is `gtm rollback`."""
+        return self.is_undoable and self.source is not ChangeSource.FILE
+
+    @property
     def remedy(self) -> str:
         """How an operator undoes the change."""
-        if self.source is ChangeSource.FILE:
-            return "Restore the previous version of the file that `gtm up` serves"
-        if not self.is_undoable:
+        if not self.offers_rollback:
+            if self.source is ChangeSource.FILE:
+                return "Restore the previous version of the file that `gtm up` serves"
             return "Apply the earlier manifests"
         if self.undo_state is UndoState.NOT_UNDONE:
             return f"Correct the change. `gtm rollback {self.record} --dry-run` shows why it was not undone"

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from gtm.control.views.alerts import IncidentTracker
-from gtm.incidents import compute
+from gtm.incidents import _recent_changes, compute
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.wording import alert_text
 from gtm.model.affected_services import AffectedServices
@@ -62,6 +62,18 @@ def test_each_of_many_bad_changes_has_its_record_and_its_rollback(monkeypatch):
     for record, name in enumerate(outage.services, 1):
         assert f"audit record {record} by alice" in advice[name,]
         assert f"`gtm rollback {record}`" in advice[name,]
+
+
+def test_the_wording_of_the_advice_does_not_decide_what_is_folded(monkeypatch):
+    monkeypatch.setattr(RecentChange, "remedy", "Undo it")
+    monkeypatch.setattr(_recent_changes, "describe_change", lambda change: f"#{change.record}")
+    outage = Outage(monkeypatch, 40)
+    assert len(outage.listed(0, one_change_each(outage))) == 40
+
+
+def test_a_listed_incident_has_only_the_documented_fields(monkeypatch):
+    outage = Outage(monkeypatch, 130)
+    assert {type(each) for each in outage.listed(0, one_change_each(outage))} == {Incident}
 
 
 def test_each_of_many_undone_changes_is_named(monkeypatch):
