@@ -16,6 +16,7 @@ from gtm.model.document.drill_plan import BackendFault, ClockFault, CutFault, Pr
 from gtm.model.document.drill_recovery import RecoveryFault
 from gtm.model.ids import Digest, Sentence
 from gtm.model.incident import Incident, IncidentSeverity, is_about
+from gtm.model.incident_kinds import Trait, has_trait
 from gtm.model.override import Action
 from gtm.model.reason import NO_HEALTHY_CLUSTER_REASONS
 from gtm.model.route_key import RouteKey
@@ -29,32 +30,6 @@ SharesBySource = Mapping[str, Mapping[str, int]]
 
 
 _CLUSTER_PROCESSES = {"gateway", "backend", "agent"}
-_HARMLESS_KINDS = {
-    "agent-not-revoked",
-    "change-undone",
-    "deletion-blocked",
-    "deletion-held",
-    "host-unserved",
-    "location-missing",
-    "recovering",
-    "recovery-not-ready",
-    "rollout-paused",
-    "rollout-rolled-back",
-    "resource-warning",
-    "service-unmatched",
-    "signal-empty",
-}
-"""Incidents that neither block nor abort a drill. Admission checks ramps, rollouts and the drill's plan."""
-_PROCESS_KINDS = {
-    "etcd-unreachable",
-    "etcd-member-down",
-    "etcd-space",
-    "no-state",
-    "process-down",
-    "agent-unserved",
-}
-_CONTROL_PLANE_KINDS = {*_PROCESS_KINDS, "closed-without-etcd", "site-taken-over", "takeover-conflict"}
-"""These concern every drill, even if they name services or clusters."""
 
 
 class GatewayConfigSyncStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -118,7 +93,7 @@ class DrillFleetStatus(msgspec.Struct, frozen=True, kw_only=True):
             (alert, incident)
             for alert, incident in pairs
             if not incident
-            or not (incident.kind in _HARMLESS_KINDS or _is_among(incident, preexisting_incidents))
+            or not (has_trait(incident, Trait.ALLOWS_DRILL) or _is_among(incident, preexisting_incidents))
         ]
 
     def accepted_incidents(self, spec: DrillPlanSpec, *, is_lab: bool) -> list[Incident]:
@@ -162,7 +137,7 @@ class DrillFleetStatus(msgspec.Struct, frozen=True, kw_only=True):
 
 
 def _is_related(incident: Incident, scope: DrillScope) -> bool:
-    if incident.kind in _CONTROL_PLANE_KINDS or not (incident.services or incident.clusters):
+    if has_trait(incident, Trait.CONTROL_PLANE) or not (incident.services or incident.clusters):
         return True
     shared_clusters = set(incident.clusters) & set(scope.clusters)
     if not incident.services:
@@ -290,7 +265,7 @@ def unexplained_alerts(
         )
         is_explained = (
             not affected_clusters.isdisjoint(subjects)
-            or (kind in _PROCESS_KINDS and is_silence_expected)
+            or (has_trait(incident, Trait.PROCESS_LOSS) and is_silence_expected)
             or (may_hit_any_cluster and not kind.startswith("etcd-"))
             or (kind == "clock-skew" and has_clock_fault)
             or (kind in ("impaired", "service-errors") and has_backend_fault)

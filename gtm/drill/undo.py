@@ -10,31 +10,12 @@ from gtm.drill.records import DRILL_TTL_S, State
 from gtm.drill.report.measurements import SERVED_KINDS, SampledRequest
 from gtm.model.errors import GtmError
 from gtm.model.incident import Incident
+from gtm.model.incident_kinds import Trait, has_trait
 from gtm.runtime.waiting import cancel_and_wait
 
 _TIMEOUT_S = 60.0
 _STALLED_AFTER_S = 8.0
 _RETRY_AFTER_S = 1.0
-_FAILURE_KINDS = frozenset(
-    {
-        "address-failing",
-        "cluster-degraded",
-        "cluster-lost",
-        "cluster-out",
-        "failover-held",
-        "forced-up-failing",
-        "gateway-out",
-        "host-failing",
-        "impaired",
-        "link-down",
-        "listener-out",
-        "local-answers",
-        "min-validity-failing",
-        "service-down",
-        "service-errors",
-    }
-)
-"""Incidents that mean that health checks or real requests fail. A silent agent, for example, is none."""
 
 
 def needs_immediate_return(
@@ -68,7 +49,7 @@ def _is_survivor_failure(incident: Incident, state: State) -> bool:
         if incident.services and set(incident.services).isdisjoint(state.scope.services):
             return False
         clusters &= set(state.scope.clusters)
-    return incident.kind in _FAILURE_KINDS and bool(clusters or not incident.clusters)
+    return has_trait(incident, Trait.FAILURE) and bool(clusters or not incident.clusters)
 
 
 async def remove_overrides(control: DrillControl, drill_id: str, *, at_once: bool = False) -> str:

@@ -13,44 +13,13 @@ from msgspec.structs import replace
 from gtm.incidents._change_references import ChangeReference, references_of, with_references
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.incident_kinds import Trait, has_trait
 
 _MAX_PER_KIND = 10
 """Further incidents of a kind that each service can have are folded into one."""
 _MAX_WITH_CHANGES = 100
 """Up to this many of a kind are listed, if each further one adds an audit record or a rollback command."""
 _MAX_QUOTED = 10
-_PER_SERVICE_KINDS = frozenset(
-    {
-        "service-down",
-        "no-active-cluster",
-        "active-unconfirmed",
-        "active-down",
-        "active-closed",
-        "port-closed",
-        "access-closed",
-        "switchover-unfinished",
-        "several-leaders",
-        "no-leader",
-        "leader-check-unsupported",
-        "standby-unreachable",
-        "failover-held",
-        "host-failing",
-        "recovery-not-ready",
-        "active-is-standby",
-        "two-primaries",
-        "target-unresolved",
-        "service-errors",
-        "service-missing",
-        "service-unmatched",
-        "client-errors",
-        "resource-warning",
-        "rollout-paused",
-        "rollout-rolled-back",
-        "change-undone",
-        "undo-failed",
-        "deletion-blocked",
-    }
-)
 
 
 def urgency(incident: Incident) -> tuple[bool, bool, float]:
@@ -72,7 +41,8 @@ def fold_excess(incidents: Iterable[Incident]) -> list[Incident]:
     for incident in incidents:
         kind = incident.kind
         added = references_of(incident) - references[kind]
-        if kind in _PER_SERVICE_KINDS and counts[kind] >= (_MAX_WITH_CHANGES if added else _MAX_PER_KIND):
+        limit = _MAX_WITH_CHANGES if added else _MAX_PER_KIND
+        if has_trait(incident, Trait.FOLDED) and counts[kind] >= limit:
             excess[kind].append(incident)
         else:
             listed.append(incident)

@@ -6,28 +6,8 @@ from collections.abc import Collection, Iterable
 import msgspec
 
 from gtm.model.incident import Incident
+from gtm.model.incident_kinds import Trait, has_trait
 from gtm.policy.closed_access.record import INCIDENT_KIND
-
-_UNRELATED_KINDS = frozenset(
-    {
-        "agent-not-revoked",
-        "deletion-blocked",
-        "deletion-held",
-        "etcd-member-orphaned",
-        "checks-late",
-        "host-unserved",
-        "location-missing",
-        "min-validity-failing",
-        "port-closed",
-        "port-refused",
-        "route-parent-unresolved",
-        "server-certificate-expiring",
-        "service-missing",
-        "service-unmatched",
-        "version-too-old",
-    }
-)
-"""An upgrade does not cause these, although it may be the first to report them."""
 
 
 class FleetIncidentStatus(msgspec.Struct, frozen=True, kw_only=True):
@@ -51,7 +31,7 @@ def incident_baseline(
 
 def _describes_resources(incident: Incident) -> bool:
     """A recovery plan may be unready by intent only if policies close its ports."""
-    return incident.kind in _UNRELATED_KINDS or (
+    return has_trait(incident, Trait.ALLOWS_UPGRADE) or (
         incident.kind == "recovery-not-ready" and incident.may_be_intended
     )
 

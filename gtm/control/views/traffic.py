@@ -20,6 +20,7 @@ from gtm.incidents.services import is_passive
 from gtm.model.ids import ClusterName, EndpointCount, FractionOfOne, ServiceKey, ServiceName
 from gtm.model.impairment import ImpairmentState
 from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.incident_kinds import Trait, has_trait
 from gtm.model.plan import ClusterVerdict, RoutingPlan, ServicePlan
 from gtm.model.recent_changes import RecentChange
 from gtm.model.report import LocalityHealth
@@ -39,21 +40,6 @@ CHARTED_CLUSTERS = 8
 GRAPHED_SERVICES = 14
 MAX_RESPONSE_POINTS = 200_000
 _METRICS = ("requests_per_s", "error_ratio", "p50_ms", "p99_ms", "planned_share", "measured_share")
-_OUTAGE_KINDS = frozenset(
-    {
-        "name-removed",
-        "failover-held",
-        "service-errors",
-        "service-missing",
-        "port-closed",
-        "no-active-cluster",
-        "no-leader",
-        "active-down",
-        "active-closed",
-        "active-unconfirmed",
-    }
-)
-"""While such an incident is critical, all its services fail, although no signal may count the failures."""
 
 
 class MeasuredTraffic(msgspec.Struct, frozen=True, kw_only=True):
@@ -172,7 +158,7 @@ def services_in_outage(incidents: Iterable[Incident]) -> frozenset[ServiceName]:
     return frozenset(
         service
         for incident in incidents
-        if incident.kind in _OUTAGE_KINDS and incident.severity is IncidentSeverity.CRITICAL
+        if has_trait(incident, Trait.OUTAGE) and incident.severity is IncidentSeverity.CRITICAL
         for service in incident.services
     )
 
