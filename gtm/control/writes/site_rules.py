@@ -5,13 +5,15 @@ A gap that the stored resources already have stays a warning. So does a gap that
 """
 
 from collections.abc import Collection, Iterable, Iterator
+from dataclasses import replace
 
 from gtm.model.document import Document
 from gtm.model.ids import DocumentKey
 from gtm.model.world import World
+from gtm.policy.analysis.targets import trust_domains_missing
 from gtm.policy.closed_access.report import as_finding, unaccepted
 from gtm.policy.closed_access.site_rules import find_site_rule_gaps
-from gtm.policy.finding import Finding, Severity, finding_on
+from gtm.policy.finding import Finding, Severity, finding_on, rule_id
 from gtm.policy.translate.document_set import build_document_set
 
 
@@ -45,3 +47,18 @@ def check_lost_regions(world: World, keys_to_delete: Collection[DocumentKey]) ->
                 )
                 message += "that forbiddenRegions keeps from them"
                 yield finding_on(Severity.ERROR, deleted[name], "", message, "remove those targets first")
+
+
+def allow_emptied_sites(
+    findings: Iterable[Finding], world: World, changed: Iterable[Document]
+) -> list[Finding]:
+    """Let a site's last targets go before its Cluster does. The Cluster that is left over is a warning."""
+    unchanged = {str(each.key) for each in world.clusters().values()} - {str(each.key) for each in changed}
+    return [
+        replace(
+            finding, severity=Severity.WARNING, hint="delete the Cluster, or add its agent's trust domain"
+        )
+        if finding.rule == rule_id(trust_domains_missing) and finding.document in unchanged
+        else finding
+        for finding in findings
+    ]
