@@ -3,6 +3,10 @@
 
 By default only transport failures count. A response from the application ejects nothing, whatever its status,
 unless a DestinationRule sets a threshold for such responses.
+
+Envoy counts a timeout as a transport failure, so a service with a request timeout has a higher threshold
+for its local endpoints. For gRPC and HTTP/2, Envoy cannot tell a gateway's UNAVAILABLE from the
+application's, so no peer gateway is ejected by default.
 """
 
 from envoy.config.cluster.v3 import outlier_detection_pb2

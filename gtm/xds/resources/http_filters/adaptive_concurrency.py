@@ -4,6 +4,9 @@
 The filter has no per-route settings and must see only the latency of local endpoints. It therefore runs in an
 internal listener that the egress, public and ingress listeners share. A shed request gets a 503 without a
 failure header, so no gateway retries it and the overload does not spread to other clusters.
+
+Envoy's gradient controller sets the limit:
+https://www.envoyproxy.io/docs/envoy/latest/configuration/http/http_filters/adaptive_concurrency_filter
 """
 
 from typing import Final

@@ -7,6 +7,10 @@ turns on more than that get Envoy's HIGH routing priority, whose circuit breaker
 (gtm.xds.resources.cluster.circuit_breakers), so the budget never blocks failover on other routes.
 
 Most routes of a fleet share their policy, so each policy is built once and cached in serialised form.
+
+The random backoff of a retry starts below 25 ms. A hedged request waits a random time of up to a third of
+`perTry`, and at most 1 s. It counts four times against the budget, because it can send two more requests
+while its first attempt is still running.
 """
 
 from collections.abc import Iterable, Iterator
