@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Combines the gateways' reports into the current signal of each service. Callers pass in the time."""
+"""Combines the gateways' reports into the current signal of each service. Callers pass in the time.
+
+If one connected gateway sends no load reports, there is no signal, because the others see only part of the
+traffic.
+"""
 
 import math
 from collections import defaultdict

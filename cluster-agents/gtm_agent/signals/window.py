@@ -6,6 +6,9 @@ changed, so that old attempts neither dilute a new failure nor hide a recovery.
 
 Errors and latency are compared with the attempts since they last changed, which can be more than the window
 holds. A shift restarts the window, and the few attempts of a trickle cannot show that a failure has ended.
+
+The window covers 60 s. With little traffic, it grows until it has 200 attempts and
+`grayFailure.minRequests`, up to 300 s.
 """
 
 from array import array
