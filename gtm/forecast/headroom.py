@@ -1,5 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Projects demand onto today's plan, without replanning: each cluster's load, limit and load after a loss."""
+"""Projects demand onto today's plan, without replanning: each cluster's load, limit and load after a loss.
+
+A lost cluster's share moves to each route's other targets, or else to its first fallback, whatever their
+limits. The calls from inside the lost cluster move too, because they follow their clients to the other
+clusters.
+"""
 
 from collections.abc import Container, Iterator, Mapping
 from dataclasses import dataclass

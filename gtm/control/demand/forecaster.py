@@ -3,6 +3,10 @@
 
 All computation and file access runs on threads, and reads one immutable planning cycle. Scrapes and status
 requests read the last result.
+
+The history has the mean demand of every five minutes, for each service's total and for the sources of the
+busiest services. Other services are assumed to keep their current mix of sources. A drain's preview spends
+up to 5 s on forecasts, and starts with the busiest services.
 """
 
 import asyncio
