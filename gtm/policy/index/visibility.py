@@ -3,6 +3,11 @@
 
 All callers in a cluster share its gateways, so the cluster sees whatever at least one of its namespaces sees.
 Unless the Cluster lists its `callerNamespaces`, a caller may be in any namespace.
+
+A cluster also receives some configuration that its callers cannot see. Other clusters and DNS send traffic
+to the services that it exports, and clients may arrive for a service whose routing names it. A route never
+loses its destination. gtm does not control the DNS records of a public host that no service owns, and a
+wildcard must not capture another service's clients.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence

@@ -4,6 +4,9 @@
 Envoy's dynamic forward proxy connects to any name and port, so this module restricts it. Only the wildcard's
 own routes on the egress listener can use it. They accept only names below the wildcard, and fix the name and
 the port before a route can rewrite the authority.
+
+A wildcard cannot have a TCP port, because TCP carries no name. Names below `.global` would resolve to the
+gateway itself.
 """
 
 from collections.abc import Iterable

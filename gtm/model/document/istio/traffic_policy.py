@@ -3,6 +3,8 @@
 
 gtm.xds.resources.cluster.destination_rule translates them for Envoy. Unset fields keep the gateways'
 defaults, which are based on measurements. As in Istio, a count of 0 means unset.
+
+Gateways treat a duration below 1 ms as 1 ms.
 """
 
 from typing import Annotated, Literal, Self
