@@ -3,6 +3,9 @@
 
 A bad patch is therefore skipped without affecting the others. Patched resources are marked in their metadata,
 so that a gateway's NACK can be traced to an EnvoyFilter.
+
+Gateways skip a mirror whose Envoy cluster is missing. If a domain is repeated, the first virtual host keeps
+it, and the virtual hosts of services come first.
 """
 
 from collections.abc import Callable, Iterable

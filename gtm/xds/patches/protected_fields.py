@@ -2,6 +2,10 @@
 """Rejects patches that change mutual TLS, access control, traffic weights or gtm's internal headers.
 
 Each check returns the reason for rejecting a change, or '' if the change is allowed.
+
+A patch may not make Envoy wait more than 30 s to initialize, because that would delay every service's
+updates. This covers health check timeouts, `initial_fetch_timeout`, remote modules, and `async_fetch`
+without `fast_listener`.
 """
 
 import re

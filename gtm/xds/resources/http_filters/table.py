@@ -4,6 +4,11 @@
 To add a filter, write a module with a `FEATURE` and add one row. gtm.xds.snapshot inserts the filters for
 workload identity, EnvoyFilters and WasmPlugins into the finished listeners, next to the filters listed here.
 gtm.xds.gateway.unused_filters makes requests skip the filters that their route does not configure.
+
+Every request passes the readiness check, authorization and the router. At the ingress listener,
+authorization checks only the calling gateway, unless the service has a policy. A filter from an
+EnvoyFilter, a WasmPlugin or the ClientMap may select another route, so the filters after it run for all
+services.
 """
 
 from envoy.config.route.v3 import route_components_pb2

@@ -5,6 +5,9 @@ Managers never see a module. They put a placeholder in the listeners: a fault fi
 `failStrategy` and carries its settings. An agent that does not know WasmPlugins therefore fails closed. Other
 agents replace the placeholder with an ECDS reference, and serve the module as an extension config. Replacing
 a module then changes no listener, and Envoy accepts or rejects each module separately.
+
+Envoy chooses a request's filters before it knows the JWT claims, so a host that routes by claims runs the
+plugins of all its destinations.
 """
 
 from functools import lru_cache
