@@ -3,6 +3,10 @@
 
 A permit is valid only with this executor's nonce, which changes when its watch of etcd has a gap. A permit
 that a restore brings back is therefore invalid, whatever any clock says.
+
+A manager signs each order. If the agent and the ordering manager both restart before the hook has started,
+the result is "not started" after 30 s. An unclaimed order that a restore or takeover brings back has an
+unknown result, because an earlier execution may still be running.
 """
 
 import asyncio

@@ -1,5 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Computes a plan's next readiness record: takes in finished checks, and adds those that are due."""
+"""Computes a plan's next readiness record: takes in finished checks, and adds those that are due.
+
+When a database starts to report the wrong role, the other site is checked at once. Two databases that have
+swapped roles therefore do not count as two primaries.
+"""
 
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
