@@ -1,5 +1,15 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Evaluates the readiness of recovery plans. A plan is ready only if current evidence shows it."""
+"""Evaluates the readiness of recovery plans. A plan is ready only if current evidence shows it.
+
+A port is closed if a DENY rule matches everything on it, if no ALLOW rule can match it, or if the policies
+allow only principals that cannot exist: an unknown trust domain or gateway, or a malformed service account
+path. The last case also holds without `enforce`, although gateways then admit the callers in the server's
+own cluster.
+
+AUDIT and dry-run policies close no port, and neither do policies that select only the ingress gateway or an
+observed service. A standby that serves through `targets`, or only through external load balancers, has no
+closed port unless its pods have a sidecar.
+"""
 
 from collections.abc import Iterator, Mapping
 

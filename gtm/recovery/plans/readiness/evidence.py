@@ -1,5 +1,8 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Decides which check results still count."""
+"""Decides which check results still count.
+
+A result's age includes any time for which gtm was down.
+"""
 
 import hashlib
 from dataclasses import dataclass

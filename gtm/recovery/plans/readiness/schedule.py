@@ -3,6 +3,8 @@
 
 When a database starts to report the wrong role, the other site is checked at once. Two databases that have
 swapped roles therefore do not count as two primaries.
+
+A check starts at most once in 5 s, and not while the previous one is running.
 """
 
 from collections.abc import Collection, Iterator, Mapping

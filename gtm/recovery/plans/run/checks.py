@@ -1,5 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Evaluates a run's checks: of the standby, of the old primary, and of the target's role at the end."""
+"""Evaluates a run's checks: of the standby, of the old primary, and of the target's role at the end.
+
+A run starts with the check, and repeats it before closing the database if a minute has passed.
+
+The data age says nothing about the other site's writes if the target may have been the primary. That is
+assumed if the record of the active cluster predates a takeover or restore, and either names the target
+although its gateways have not stayed open, or names another cluster although the target reports that it is
+a primary.
+"""
 
 from msgspec.structs import replace
 
