@@ -2,6 +2,8 @@
 """The intermediate representation of rate limits, independent of resource kinds and of Envoy.
 
 gtm.policy.translate.rate_limit builds it, and gtm.xds.resources.http_filters.local_ratelimit renders it.
+
+Each listener of each gateway counts by itself, so no shared store can slow requests down or fail open.
 """
 
 from dataclasses import dataclass

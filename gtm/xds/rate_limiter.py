@@ -2,8 +2,6 @@
 """Rate-limits new xDS streams, so that a mass reconnect does not starve the connected clients.
 
 This is the generic cell rate algorithm (GCRA). It is pure: the caller passes the time and does the waiting.
-
-Each listener of each gateway counts by itself, so no shared store can slow requests down or fail open.
 """
 
 from dataclasses import dataclass
