@@ -7,8 +7,8 @@ path. The last case also holds without `enforce`, although gateways then admit t
 own cluster.
 
 AUDIT and dry-run policies close no port, and neither do policies that select only the ingress gateway or an
-observed service. A standby that serves through `targets`, or only through external load balancers, has no
-closed port unless its pods have a sidecar.
+observed service. Nor does a policy that denies everything, if the standby serves through `targets` or only
+through external load balancers, and its pods have no sidecar.
 """
 
 from collections.abc import Iterator, Mapping
