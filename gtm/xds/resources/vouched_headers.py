@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Removes a caller's own values of the request headers that gtm vouches for. Pure.
 
-WSGI, CGI and PHP servers give `x_gtm_caller`, `x.gtm.caller` and `x-gtm-caller` the same variable, so the
+WSGI, CGI and PHP servers give header names that differ only in punctuation the same variable, so the
 patterns accept any punctuation for a hyphen. Envoy has already converted every name to lower case. It sets or
 cleans the usual spellings of the `x-envoy-` and `x-forwarded-` headers itself.
 
