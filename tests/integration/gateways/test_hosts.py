@@ -393,6 +393,33 @@ async def test_policies_evaluate_derived_headers_as_endpoints_receive_them(
         assert not [name for name in sent if name.startswith("x-gtm-new-")]
 
 
+APPENDED = """apiVersion: networking.istio.io/v1
+kind: VirtualService
+metadata: {namespace: shop, name: web}
+spec:
+  hosts: [web.example.com]
+  http:
+  - headers: {request: {add: {x-role: guest}}}
+    route: [{destination: {host: web}}]
+---
+apiVersion: security.istio.io/v1
+kind: AuthorizationPolicy
+metadata: {namespace: shop, name: web}
+spec: {action: DENY, rules: [{when: [{key: "request.headers[x-role]", values: [admin]}]}]}
+"""
+
+
+async def test_policies_see_every_value_of_a_header_to_which_a_route_appends(
+    mesh: Mesh, session: aiohttp.ClientSession
+) -> None:
+    eu = await apply(mesh, APPENDED)
+    url = f"http://{eu.address}:{eu.ports['public']}/"
+    for roles in ((), ("user",), ("user", "editor"), ("admin",), ("admin", "user"), ("user", "admin")):
+        headers = [("host", "web.example.com"), *(("x-role", role) for role in roles)]
+        async with session.get(url, headers=headers) as response:
+            assert response.status == (403 if "admin" in roles else 200), roles
+
+
 async def test_a_regex_rewrite_cannot_bypass_an_authorization_policy(
     mesh: Mesh, session: aiohttp.ClientSession
 ) -> None:

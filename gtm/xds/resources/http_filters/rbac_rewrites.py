@@ -247,7 +247,7 @@ def precompute_rewrite(route_or_cluster: RouteOrWeightedCluster, rewrite: Reques
         copy = rewritten_header_name(name)
         # Envoy sets nothing if the source header is missing, so a copy sent by the caller must be removed.
         steps.add(remove=copy)
-        steps.add().append.CopyFrom(header_option_with_action(copy, f"%REQ({name})%", _OVERWRITE))
+        steps.add().append.CopyFrom(header_option_with_action(copy, _every_value(name), _OVERWRITE))
         for mutation in mutations:
             if mutation.value is None:
                 steps.add(remove=copy)
@@ -264,6 +264,11 @@ def precompute_rewrite(route_or_cluster: RouteOrWeightedCluster, rewrite: Reques
         route_or_cluster.typed_per_filter_config[REWRITTEN_PATH_FILTER].CopyFrom(pack(config))
     if steps:
         route_or_cluster.typed_per_filter_config[COPY_FILTER].CopyFrom(pack(per_route))
+
+
+def _every_value(header_name: str) -> str:
+    """Return a format for all values of a header, joined by commas. `%REQ()%` gives only the first."""
+    return f'%CEL(request.headers["{header_name}"])%'
 
 
 def _path_rewrite_rule(path_regex: str, substitution: str) -> header_to_metadata_pb2.Config.Rule:
