@@ -126,6 +126,13 @@ def test_services_with_a_capacity_and_callers_in_other_clusters_get_a_verdict():
     assert [cause for _, cause, _ in gaps(world, lost, members("unknown"))] == [Cause.NO_DNS_NODE] * 3
 
 
+def test_a_service_that_runs_in_only_some_clusters_gets_a_verdict_for_each():
+    """A lost cluster's links fail, also to the clusters of a service that it only calls."""
+    world = large_world(Size(services=6, clusters=5, presence=0.5, load=0.3))
+    for lost in world.clusters():
+        assert {gap.cluster for gap in verdict(world, lost).gaps} <= {lost}
+
+
 def test_equivalent_services_share_a_local_plan_but_no_other_service_does():
     sites, etcd = ("fra", "nyc", "ams"), members("fra", "nyc")
     world = checked(service(targets=TARGETS[:3]))
