@@ -83,6 +83,16 @@ def for_external(security: ServiceSecurity) -> ServiceSecurity:
     return replace(replace_checks(security, bind), strict_mtls=False)
 
 
+def for_plaintext(security: ServiceSecurity) -> ServiceSecurity:
+    """Return the policies for plaintext callers of an ingress listener, who have no identity.
+
+    The listener writes its own cluster into their `x-gtm-source`, so gtm's headers must not admit them.
+    """
+    return replace_checks(
+        security.for_clients(), lambda check, helps: NEVER if helps and is_own_header(check) else check
+    )
+
+
 def for_ingress(security: ServiceSecurity, trust: WorkloadTrust | None) -> ServiceSecurity:
     """Return the policies for requests from other gateways. An identity is the TLS peer or the workload."""
 

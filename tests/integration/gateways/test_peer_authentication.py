@@ -258,3 +258,14 @@ async def test_a_mode_change_applies_to_open_plaintext_connections_and_fails_no_
         await loading
         mutual[1].close()
     assert set(answers) == {200}
+
+
+@pytest.mark.parametrize(("action", "field"), [("ALLOW", "values"), ("DENY", "notValues")])
+async def test_a_plaintext_caller_does_not_pass_for_the_gateways_own_cluster(
+    running: Mesh, eu: Site, action: str, field: str
+) -> None:
+    rules = f"[{{when: [{{key: 'request.headers[x-gtm-source]', {field}: [eu, us]}}]}}]"
+    await hold(running, peers(f"{WEB}, {LAX}"), access(rules, action))
+    assert await plain(eu) == 403
+    async with aiohttp.ClientSession() as session:
+        assert [(await gateways.ask(session, site))[0] for site in running.sites.values()] == [200, 200]

@@ -31,6 +31,7 @@ from xds.core.v3 import extension_pb2
 from xds.type.matcher.v3 import matcher_pb2
 from xds.type.matcher.v3 import string_pb2 as xds_string_pb2
 
+from gtm.model.caller_checks import for_plaintext
 from gtm.model.document.istio.traffic_policy import ClientTlsPart
 from gtm.model.joint_security import issuer_sets
 from gtm.model.security import (
@@ -197,7 +198,7 @@ def apply_security(
 
 def allow_plaintext_callers(route: route_components_pb2.Route, security: ServiceSecurity) -> None:
     """Allow plaintext callers on a route, as far as the policies allow callers without an identity."""
-    access = _per_route_rbac(security.for_clients())
+    access = _per_route_rbac(for_plaintext(security))
     route.typed_per_filter_config[PLAINTEXT_FILTER].CopyFrom(access)
 
 
