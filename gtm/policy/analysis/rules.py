@@ -47,6 +47,7 @@ from gtm.policy.analysis.placement import (
 )
 from gtm.policy.analysis.plaintext_secrets import plaintext_secrets
 from gtm.policy.analysis.recovery_plans import invalid_recovery_plans
+from gtm.policy.analysis.reserved_headers import reserved_headers
 from gtm.policy.analysis.residency import residency_gaps
 from gtm.policy.analysis.retries import default_concurrency, load_amplification
 from gtm.policy.analysis.rollouts import invalid_rollouts
@@ -466,6 +467,7 @@ RULES: tuple[Callable[[DocumentSet], Iterator[Finding]], ...] = (
     destination_rules_unread,
     destination_rules_unfit,
     traffic_rules_unfit,
+    reserved_headers,
     load_amplification,
     default_concurrency,
     service_entries_unfit,
