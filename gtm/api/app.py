@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Builds the aiohttp applications: the API, from the table in `gtm.api.routes`, and the health endpoints.
+"""Builds the aiohttp applications: the API, from the routes in `gtm.api.routes`, and the health endpoints.
 
 `gtm.api.auth.middleware` authenticates API callers. `health_application` also serves /healthz, /readyz and
 /metrics, without authentication.
@@ -9,44 +9,29 @@ from aiohttp import web
 from aiohttp.typedefs import Middleware
 from prometheus_client import CollectorRegistry, generate_latest
 
+from gtm.api.adapter import Dependencies, add_routes
 from gtm.api.auth.middleware import Authenticator
 from gtm.api.dashboard.pages import add_pages
-from gtm.api.handlers.agent_access import AgentAccessReads
-from gtm.api.handlers.analyze import AnalyzeHandler
-from gtm.api.handlers.backup import Backups, Restores
-from gtm.api.handlers.changes import ChangeHandlers
-from gtm.api.handlers.client_map import ClientMapReads
-from gtm.api.handlers.doctor import Doctor
-from gtm.api.handlers.drills import DrillChanges, DrillReads
-from gtm.api.handlers.events import Events
-from gtm.api.handlers.federations import FederationChanges, FederationReads, Federator
-from gtm.api.handlers.fleet import FleetHandlers
-from gtm.api.handlers.forecasts import ForecastHandlers
-from gtm.api.handlers.log_levels import GatewayLogLevelHandlers
-from gtm.api.handlers.name_servers import NameServerReads
-from gtm.api.handlers.publications import PublicationChanges, PublicationReads, Publisher
-from gtm.api.handlers.recent_changes import RecentChanges
-from gtm.api.handlers.recovery_runs import RecoveryRunHandlers
-from gtm.api.handlers.recovery_status import RecoveryReads
-from gtm.api.handlers.removed_clusters import RemovedClusters
-from gtm.api.handlers.rollback import AuditLog, Rollbacks
-from gtm.api.handlers.rollouts import RolloutHandlers
-from gtm.api.handlers.service_map import ServiceMapReads
-from gtm.api.handlers.single_active import SwitchoverHandlers
-from gtm.api.handlers.switchover import Switches
-from gtm.api.handlers.timeline import TimelineReads
-from gtm.api.handlers.traffic import TrafficReads
+from gtm.api.handlers.federations import Federator
+from gtm.api.handlers.fleet import FleetCache
+from gtm.api.handlers.publications import Publisher
+from gtm.api.handlers.traffic import TrafficTables
 from gtm.api.http.conditional import conditional_middleware
 from gtm.api.http.responses import error_middleware
-from gtm.api.http.route import MAX_BODY_BYTES, add_routes
+from gtm.api.http.route import MAX_BODY_BYTES
 from gtm.api.readiness import readiness_middleware
 from gtm.api.routes import ROUTES
+from gtm.control.drills.history import DrillSummaryCache
 from gtm.control.drills.local_runner import InProcessDrills
+from gtm.control.drills.repository import DrillRepository
 from gtm.control.manager_protocol import Manager, StartsGradually
+from gtm.control.peer_protocol import drill_repository
+from gtm.control.timeline.storage import TimelineReader
 from gtm.control.views.decision_buffer import DecisionBuffer
 from gtm.control.views.service_metrics import ExportsServices
 from gtm.control.views.share_history import ShareHistory
 from gtm.control.writes.bulk import BulkRecovery
+from gtm.control.writes.target_checks import TargetChecks
 
 __all__ = ["MAX_BODY_BYTES", "api_application", "health_application"]
 
@@ -77,44 +62,26 @@ def api_application(
     history = ShareHistory(manager)
     local_drills = InProcessDrills(manager)
     application.cleanup_ctx.extend((decisions.run, history.run, BulkRecovery(manager).run, local_drills.run))
-    traffic = TrafficReads(manager, registry)
+    traffic = TrafficTables(manager, registry)
     application.cleanup_ctx.append(traffic.run)
     add_pages(application, authenticator.login_hint)
     _add_health(application, manager, registry)
     application.router.add_get("/.gtm/ready", _ok)
-    handlers = [
-        FleetHandlers(manager, history, traffic.summaries),
-        traffic,
-        Events(manager, decisions),
-        TimelineReads(manager),
-        ForecastHandlers(manager),
-        ChangeHandlers(manager),
-        Switches(manager),
-        SwitchoverHandlers(manager),
-        RecoveryRunHandlers(manager),
-        AnalyzeHandler(manager),
-        ClientMapReads(manager),
-        ServiceMapReads(manager),
-        NameServerReads(manager),
-        Doctor(manager, federator),
-        AuditLog(manager),
-        RecentChanges(manager),
-        Rollbacks(manager),
-        Backups(manager),
-        Restores(manager),
-        PublicationReads(publisher),
-        PublicationChanges(manager, publisher),
-        FederationReads(federator, manager),
-        AgentAccessReads(manager),
-        FederationChanges(manager, federator),
-        RemovedClusters(manager),
-        GatewayLogLevelHandlers(manager),
-        RolloutHandlers(manager),
-        RecoveryReads(manager),
-        DrillReads(manager),
-        DrillChanges(manager, local_drills),
-    ]
-    add_routes(application.router, ROUTES, handlers)
+    dependencies: Dependencies = {
+        Manager: manager,
+        Publisher | None: publisher,
+        Federator | None: federator,
+        DecisionBuffer: decisions,
+        DrillRepository: drill_repository(manager),
+        DrillSummaryCache: DrillSummaryCache(manager.store),
+        FleetCache: FleetCache(manager),
+        InProcessDrills: local_drills,
+        ShareHistory: history,
+        TargetChecks: TargetChecks(manager),
+        TimelineReader: TimelineReader(manager.store),
+        TrafficTables: traffic,
+    }
+    add_routes(application.router, ROUTES, dependencies)
     return application
 
 

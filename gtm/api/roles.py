@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Callers, their roles, and the role that each kind of resource requires. Pure.
 
-`gtm.api.auth.middleware` authenticates callers, and `gtm.api.routes` gives each route's role.
+`gtm.api.auth.middleware` authenticates callers, and `gtm.api.adapter` checks each route's role.
 """
 
 from collections.abc import Collection, Iterable

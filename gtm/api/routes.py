@@ -1,255 +1,61 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The route table: one row for each route below /api/v1/.
+"""Every route below /api/v1/. The router, the middleware and the OpenAPI document all read this list."""
 
-The router, the role check, query validation, body limits and the OpenAPI document all read this table.
-"""
-
-from collections.abc import Mapping
-from importlib.resources import files
-
-from aiohttp import web
-
-from gtm.api.auth.middleware import show_session
-from gtm.api.bulk import MAX_BACKUP_BYTES
-from gtm.api.handlers import analyze, backup, changes, drills, fleet, publications, rollback, switchover
-from gtm.api.handlers.agent_access import AgentAccessReads, MismatchedAccess
-from gtm.api.handlers.changes import ChangeHandlers, ReasonedRequest
-from gtm.api.handlers.client_map import ClientLocation, ClientMapReads
-from gtm.api.handlers.doctor import Doctor, RiskSelection
-from gtm.api.handlers.drills import DrillChanges, DrillReads
-from gtm.api.handlers.events import Events
-from gtm.api.handlers.federations import FederationChanges, FederationReads, RevocationRequest
-from gtm.api.handlers.fleet import FleetHandlers
-from gtm.api.handlers.forecasts import ForecastHandlers, SeedResult
-from gtm.api.handlers.log_levels import GatewayLogLevelHandlers, NewLogLevels
-from gtm.api.handlers.name_servers import NameServerReads
-from gtm.api.handlers.recent_changes import ChangeRow, RecentChanges
-from gtm.api.handlers.recovery_runs import RecoveryRunHandlers
-from gtm.api.handlers.recovery_status import RecoveryReads
-from gtm.api.handlers.removed_clusters import ForgetRequest, RemovedClusters
-from gtm.api.handlers.rollouts import RolloutCommand, RolloutHandlers, RolloutPromotion, RolloutStart
-from gtm.api.handlers.service_map import ServiceMapReads
-from gtm.api.handlers.single_active import SwitchoverHandlers
-from gtm.api.handlers.switchover import Switches
-from gtm.api.handlers.timeline import TimelineReads
-from gtm.api.handlers.traffic import TrafficReads
-from gtm.api.http.route import MAX_MANIFEST_BYTES, ApiRoute
-from gtm.api.roles import Role
-from gtm.api.schemas import fleet as rows
-from gtm.api.schemas import responses as out
-from gtm.control.demand.seeds import Seed
-from gtm.control.timeline.events import Timeline
-from gtm.control.views.address_checks import AddressCheck
-from gtm.control.views.client_answer import ClientAnswer
-from gtm.control.views.decision_buffer import Entry
-from gtm.control.views.dns_rates import DnsRates
-from gtm.control.views.flows import Flow
-from gtm.control.views.rollouts import RolloutRow
-from gtm.control.views.service_map import ServiceMap
-from gtm.control.views.traffic import ServiceGraph, ServiceSummary, ServiceTraffic
-from gtm.control.writes.failback import FailbackResult
-from gtm.control.writes.rollback import BULK_CATCH_UP_S
-from gtm.dns.publish.report import Proposal
-from gtm.drill.records import DrillRecoveryProgress, State
-from gtm.forecast.results import DemandForecast, DrainAdvice
-from gtm.model.log_levels import GatewayLogLevels
-from gtm.model.name_servers import NameServerCheck
-from gtm.model.plan import RoutingPlan
-from gtm.model.readiness import RecoveryStatus, RefreshedChecks
-from gtm.model.recovery_run import RecoveryRun
-from gtm.model.revocations import RevocationPlan
-from gtm.recovery.plans.run.messages import HookLog, RecoveryPreview, RecoveryProgress, RecoveryRequest
-from gtm.recovery.switchover.messages import (
-    SwitchoverPlan,
-    SwitchoverProgress,
-    SwitchoverRequest,
-    SwitchoverStep,
+from gtm.api.handlers import (
+    agent_access,
+    analyze,
+    backup,
+    changes,
+    client_map,
+    doctor,
+    drills,
+    events,
+    federations,
+    fleet,
+    forecasts,
+    log_levels,
+    name_servers,
+    publications,
+    recent_changes,
+    recovery_runs,
+    recovery_status,
+    removed_clusters,
+    rollback,
+    rollouts,
+    service_map,
+    session,
+    single_active,
+    switchover,
+    timeline,
+    traffic,
 )
-from gtm.routing.simulation.impact import Loss, Outlook
+from gtm.api.http.route import ApiRoute
 
-_Schema = Mapping[str, object]
-_REASON: _Schema = {"properties": {"reason": {"pattern": r"\S"}}, "required": ["reason"]}
-_REASON_IF_FORCED: _Schema = {
-    "if": {"properties": {"force": {"const": True}}, "required": ["force"]},
-    "then": _REASON,
-}
-_REASON_UNLESS_DRY_RUN: _Schema = {
-    "if": {"properties": {"dry_run": {"const": True}}, "required": ["dry_run"]},
-    "else": _REASON,
-}
-_TEXT_OR_PLAN: _Schema = {
-    "anyOf": [{"properties": {field: {"minLength": 1}}, "required": [field]} for field in ("text", "plan")]
-}
-_IDS_OR_CLUSTER: _Schema = {
-    "anyOf": [
-        {"properties": {"ids": {"minItems": 1}}, "required": ["ids"]},
-        {"properties": {"cluster": {"minLength": 1}}, "required": ["cluster"]},
-    ]
-}
-_PAGE = ("limit", "after")
-_SELECTION = ("kind", "namespace", "name", "implied", *_PAGE)
-_SERVICE = "services/{namespace}/{name}"
-_ROLLOUT = "rollouts/{namespace}/{name}"
-_RECOVERY_RUN = "recovery-runs/{namespace}/{name}"
-_LOG = "gateways/{cluster}/{name}/log"
-_Ack = dict[str, bool]
-VIEWER, OPERATOR, ADMIN = Role.VIEWER, Role.OPERATOR, Role.ADMIN
-
-
-async def _describe(_request: web.Request) -> web.Response:
-    """Show the OpenAPI document of this API."""
-    document = files(__package__).joinpath("openapi.json")  # generated by `make reference`
-    return web.Response(body=document.read_bytes(), content_type="application/json")
-
-
-# fmt: off
 ROUTES: tuple[ApiRoute, ...] = (
-    ApiRoute("GET", "status", FleetHandlers.status, VIEWER, rows.Status, needs_state=False),
-    ApiRoute("GET", "clusters", FleetHandlers.clusters, VIEWER, list[rows.ClusterRow]),
-    ApiRoute("POST", "clusters/{name}/forget", RemovedClusters.forget, OPERATOR, _Ack, ForgetRequest,
-             (_REASON_UNLESS_DRY_RUN, _REASON_IF_FORCED)),
-    ApiRoute("GET", "witnesses", FleetHandlers.witnesses, VIEWER, list[rows.WitnessRow]),
-    ApiRoute("GET", "gateways", FleetHandlers.gateways, VIEWER, list[rows.GatewayRow],
-             query_parameters=_PAGE),
-    ApiRoute("GET", "services", FleetHandlers.services, VIEWER, list[rows.ServiceRow],
-             query_parameters=("find", "from", *_PAGE)),
-    ApiRoute("GET", "shares", FleetHandlers.shares, VIEWER, list[rows.ShareRow], query_parameters=_PAGE),
-    ApiRoute("GET", _SERVICE, FleetHandlers.service, VIEWER, rows.ServiceWhole),
-    ApiRoute("GET", f"{_SERVICE}/explain", FleetHandlers.explain, VIEWER, list[rows.ExplainRow],
-             query_parameters=("from",)),
-    ApiRoute("GET", f"{_SERVICE}/history", FleetHandlers.history, VIEWER, rows.Past,
-             query_parameters=("from",)),
-    ApiRoute("GET", f"{_SERVICE}/map", ServiceMapReads.map, VIEWER, ServiceMap),
-    ApiRoute("GET", f"{_SERVICE}/answer", ServiceMapReads.answer, VIEWER, ClientAnswer,
-             query_parameters=("address",)),
-    ApiRoute("GET", "plan", FleetHandlers.plan, VIEWER, RoutingPlan),
-    ApiRoute("GET", "client-location", ClientMapReads.locate, VIEWER, ClientLocation,
-             query_parameters=("address",)),
-    ApiRoute("GET", "flows", FleetHandlers.flows, VIEWER, list[Flow], query_parameters=("service",)),
-    ApiRoute("GET", "traffic", TrafficReads.services, VIEWER, list[ServiceSummary],
-             query_parameters=("find", *_PAGE)),
-    ApiRoute("GET", f"{_SERVICE}/traffic", TrafficReads.service, VIEWER, ServiceTraffic,
-             query_parameters=("range_s",)),
-    ApiRoute("GET", "graph", TrafficReads.graph, VIEWER, ServiceGraph, query_parameters=("find",)),
-    ApiRoute("GET", "checks", TrafficReads.checks, VIEWER, list[AddressCheck],
-             query_parameters=("service", "find", *_PAGE)),
-    ApiRoute("GET", "dns/rates", TrafficReads.dns_rates, VIEWER, DnsRates, query_parameters=("range_s",)),
-    ApiRoute("GET", "decisions", Events.decisions, VIEWER, list[Entry],
-             query_parameters=("kind", "subject", *_PAGE)),
-    ApiRoute("GET", "timeline", TimelineReads.timeline, VIEWER, Timeline,
-             query_parameters=("since", "service", *_PAGE)),
-    ApiRoute("GET", "events", Events.events, VIEWER, None, needs_state=False),
-
-    ApiRoute("GET", "documents", FleetHandlers.documents, VIEWER, list[dict[str, object]],
-             query_parameters=_SELECTION, max_body_bytes=MAX_MANIFEST_BYTES),
-    ApiRoute("POST", "documents", ChangeHandlers.apply, OPERATOR, out.Written, changes.Apply,
-             (_REASON_IF_FORCED,),
-             query_parameters=_SELECTION, supports_if_match=True, max_body_bytes=MAX_MANIFEST_BYTES),
-    ApiRoute("DELETE", "documents", ChangeHandlers.delete, OPERATOR, out.Deleted,
-             changes.Deletion, (_REASON_IF_FORCED,),
-             query_parameters=_SELECTION, supports_if_match=True, max_body_bytes=MAX_MANIFEST_BYTES),
-
-    ApiRoute("GET", "overrides", FleetHandlers.overrides, VIEWER, list[rows.OverrideRow]),
-    ApiRoute("POST", "overrides", ChangeHandlers.override, OPERATOR, (out.OverrideSet, out.Foreseen),
-             changes.NewOverride, (_REASON_UNLESS_DRY_RUN, _REASON_IF_FORCED)),
-    ApiRoute("DELETE", "overrides", ChangeHandlers.remove_overrides, OPERATOR, (out.Removed, out.Foreseen),
-             changes.Removal, (_IDS_OR_CLUSTER, _REASON_IF_FORCED)),
-    ApiRoute("POST", "overrides/switch", Switches.switch, OPERATOR, (out.Switched, out.Foreseen),
-             switchover.Switch, (_REASON_UNLESS_DRY_RUN, _REASON_IF_FORCED)),
-    ApiRoute("POST", "failback", Switches.failback, OPERATOR, FailbackResult, switchover.FailbackRequest,
-             (_REASON_IF_FORCED,)),
-    ApiRoute("POST", f"{_SERVICE}/switchover", SwitchoverHandlers.begin, OPERATOR, SwitchoverPlan,
-             SwitchoverRequest, (_REASON_IF_FORCED,)),
-    ApiRoute("POST", f"{_SERVICE}/switchover/advance", SwitchoverHandlers.advance, OPERATOR,
-             SwitchoverProgress, SwitchoverStep),
-    ApiRoute("GET", "overrides/lock", FleetHandlers.lock, VIEWER, out.Locked),
-    ApiRoute("POST", "overrides/lock", Switches.lock, OPERATOR, out.Locked, switchover.Lock, (_REASON,)),
-    ApiRoute("DELETE", "overrides/lock", Switches.unlock, OPERATOR, out.Locked, switchover.Lock, (_REASON,)),
-
-    ApiRoute("POST", "confirm", ChangeHandlers.confirm, ADMIN, out.Confirmed, changes.Confirmation,
-             (_REASON,), action_description="confirming pending deletions"),
-    ApiRoute("POST", "whatif", FleetHandlers.whatif, VIEWER, (Outlook, dict[str, Loss]), fleet.WhatIf),
-    ApiRoute("GET", f"{_SERVICE}/forecast", ForecastHandlers.forecast, VIEWER, DemandForecast,
-             query_parameters=("for_s",)),
-    ApiRoute("POST", f"{_SERVICE}/forecast/seed", ForecastHandlers.import_demand_history, OPERATOR,
-             SeedResult, Seed),
-    ApiRoute("GET", "forecast/drain", ForecastHandlers.drain, VIEWER, DrainAdvice,
-             query_parameters=("cluster", "for_s", "service")),
-    ApiRoute("GET", "audit", rollback.AuditLog.audit, VIEWER, list[out.AuditRow], query_parameters=_PAGE,
-             needs_state=False),
-    ApiRoute("GET", "changes", RecentChanges.changes, VIEWER, list[ChangeRow]),
-    ApiRoute("GET", "backup", backup.Backups.take, VIEWER, backup.Backup),
-    ApiRoute("POST", "restore", backup.Restores.restore, ADMIN, out.Written,
-             backup.Restore, (_REASON_IF_FORCED,), max_body_bytes=MAX_BACKUP_BYTES,
-             action_description="restoring a backup"),
-    ApiRoute("POST", "rollback", rollback.Rollbacks.rollback, OPERATOR, out.Written,
-             rollback.Rollback, (_REASON_IF_FORCED,), wait_for_earlier_changes_s=BULK_CATCH_UP_S),
-    ApiRoute("POST", "analyze", analyze.AnalyzeHandler.analyze, VIEWER, analyze.Analysis, analyze.Analyze,
-             max_body_bytes=MAX_MANIFEST_BYTES),
-    ApiRoute("GET", "recovery", RecoveryReads.status, VIEWER, RecoveryStatus),
-    ApiRoute("POST", "recovery/{namespace}/{name}/refresh", RecoveryReads.refresh, OPERATOR, RefreshedChecks),
-    ApiRoute("GET", "overrides/{override}/name-servers", NameServerReads.name_servers, VIEWER,
-             list[NameServerCheck]),
-    ApiRoute("GET", "doctor", Doctor.examine, VIEWER, rows.Examination),
-    ApiRoute("POST", "doctor/accepted", Doctor.accept, OPERATOR, _Ack, RiskSelection, (_REASON,)),
-    ApiRoute("DELETE", "doctor/accepted", Doctor.revoke, OPERATOR, _Ack, RiskSelection),
-
-    ApiRoute("GET", "publications", publications.PublicationReads.publications, VIEWER,
-             list[publications.PublicationView]),
-    ApiRoute("POST", "publications/{name}", publications.PublicationChanges.publish, OPERATOR, Proposal,
-             publications.PublishOnce),
-    ApiRoute("GET", "federations", FederationReads.federations, VIEWER, list[rows.TrustRow]),
-    ApiRoute("POST", "federations/{name}/refresh", FederationChanges.refresh, OPERATOR, rows.TrustRow),
-    ApiRoute("POST", "revocations", FederationChanges.revoke, OPERATOR, RevocationPlan, RevocationRequest),
-    ApiRoute("GET", "agent-access", AgentAccessReads.mismatched, VIEWER, MismatchedAccess),
-    ApiRoute("GET", "bundles/{trust_domain}", FederationReads.bundle, VIEWER, out.TrustBundle),
-
-    ApiRoute("GET", _LOG, GatewayLogLevelHandlers.show, VIEWER, GatewayLogLevels),
-    ApiRoute("POST", _LOG, GatewayLogLevelHandlers.override, OPERATOR, GatewayLogLevels, NewLogLevels),
-    ApiRoute("DELETE", _LOG, GatewayLogLevelHandlers.reset, OPERATOR, GatewayLogLevels, ReasonedRequest),
-
-    ApiRoute("GET", "session", show_session, VIEWER, out.SessionState, needs_state=False),
-
-    ApiRoute("GET", "drills", DrillReads.overview, VIEWER, out.Drills, query_parameters=_PAGE),
-    ApiRoute("GET", "drills/{id}", DrillReads.one, VIEWER, out.DrillWhole),
-    ApiRoute("POST", "drills/forecast", DrillReads.forecast, VIEWER, out.DrillForecast,
-             drills.Wanted, (_TEXT_OR_PLAN,)),
-    ApiRoute("POST", "drills", DrillChanges.begin, OPERATOR, State, drills.Wanted, (_REASON, _TEXT_OR_PLAN),
-             query_parameters=_PAGE),  # ignored, but accepted for compatibility
-    ApiRoute("POST", "drills/start", DrillChanges.start, OPERATOR, State,
-             drills.Wanted, (_REASON, _TEXT_OR_PLAN)),
-    ApiRoute("POST", "drills/{id}/phase", DrillChanges.phase, OPERATOR, out.Entered,
-             drills.Entering, (_REASON_IF_FORCED,)),
-    ApiRoute("POST", "drills/{id}/beat", DrillChanges.beat, OPERATOR, out.Answered, drills.Beat),
-    ApiRoute("POST", "drills/{id}/recovery", DrillChanges.recover, OPERATOR, DrillRecoveryProgress,
-             drills.DrillRecoveryRequest),
-    ApiRoute("POST", "drills/{id}/restore", DrillChanges.restore, OPERATOR, out.Removed,
-             drills.DrillRestoreRequest, needs_state=False),
-    ApiRoute("POST", "drills/{id}/report", DrillChanges.report, OPERATOR, _Ack, drills.Ending),
-    ApiRoute("POST", "drills/{id}/abort", DrillChanges.abort, OPERATOR, _Ack, drills.Why, needs_state=False),
-    ApiRoute("POST", "drills/{id}/approve", DrillChanges.approve, OPERATOR, _Ack, drills.Why),
-    ApiRoute("POST", "drills/stop", DrillChanges.stop, OPERATOR, out.Removed, drills.Why, needs_state=False),
-    ApiRoute("DELETE", "drills/stop", DrillChanges.allow, OPERATOR, _Ack, drills.Why),
-
-    ApiRoute("GET", "recovery-runs", RecoveryRunHandlers.runs, VIEWER, list[RecoveryRun]),
-    ApiRoute("GET", _RECOVERY_RUN, RecoveryRunHandlers.progress, VIEWER, RecoveryProgress),
-    ApiRoute("POST", _RECOVERY_RUN, RecoveryRunHandlers.submit, OPERATOR, RecoveryPreview,
-             RecoveryRequest, (_REASON_IF_FORCED,)),
-    ApiRoute("POST", f"{_RECOVERY_RUN}/log", RecoveryRunHandlers.log, OPERATOR, HookLog, ReasonedRequest),
-
-    ApiRoute("GET", "rollouts", RolloutHandlers.rollouts, VIEWER, list[RolloutRow], query_parameters=_PAGE),
-    ApiRoute("GET", _ROLLOUT, RolloutHandlers.rollout, VIEWER, RolloutRow),
-    ApiRoute("POST", f"{_ROLLOUT}/start", RolloutHandlers.start, OPERATOR, RolloutRow,
-             RolloutStart, (_REASON_IF_FORCED,)),
-    ApiRoute("POST", f"{_ROLLOUT}/pause", RolloutHandlers.pause, OPERATOR, RolloutRow, RolloutCommand,
-             needs_state=False),
-    ApiRoute("POST", f"{_ROLLOUT}/resume", RolloutHandlers.resume, OPERATOR, RolloutRow,
-             RolloutCommand, (_REASON_IF_FORCED,)),
-    ApiRoute("POST", f"{_ROLLOUT}/promote", RolloutHandlers.promote, OPERATOR, RolloutRow,
-             RolloutPromotion, (_REASON_IF_FORCED,)),
-    ApiRoute("POST", f"{_ROLLOUT}/abort", RolloutHandlers.abort, OPERATOR, RolloutRow, RolloutCommand,
-             needs_state=False),
-
-    ApiRoute("GET", "openapi.json", _describe, VIEWER, dict[str, object], needs_state=False),
+    *fleet.routes,
+    *removed_clusters.routes,
+    *service_map.routes,
+    *client_map.routes,
+    *traffic.routes,
+    *events.routes,
+    *timeline.routes,
+    *changes.routes,
+    *switchover.routes,
+    *single_active.routes,
+    *forecasts.routes,
+    *rollback.routes,
+    *recent_changes.routes,
+    *backup.routes,
+    *analyze.routes,
+    *recovery_status.routes,
+    *name_servers.routes,
+    *doctor.routes,
+    *publications.routes,
+    *federations.routes,
+    *agent_access.routes,
+    *log_levels.routes,
+    *drills.routes,
+    *recovery_runs.routes,
+    *rollouts.routes,
+    *session.routes,
 )
-# fmt: on

@@ -9,6 +9,7 @@ import asyncio
 import sys
 import time
 from collections.abc import Awaitable, Callable
+from functools import partial
 from typing import TYPE_CHECKING, Annotated, Any
 
 import msgspec
@@ -18,10 +19,13 @@ from rich.console import Console
 from gtm.cli.output import Output, print_stderr, render
 from gtm.cli.terminal import write_rendered
 from gtm.model.errors import GtmError
-from gtm.model.outage import ClusterChecks
+from gtm.model.name_servers import NodeStatus
 from gtm.model.syntax.humanize import humanize_duration
 from gtm.model.syntax.printable import escape_controls, escape_line
 lazy from gtm.api.client import ApiThrottled, ApiUnreachable
+lazy from gtm.api.decoding import decode
+lazy from gtm.api.schemas.fleet import Status
+lazy from gtm.control.views.rows import ClusterRow, WitnessRow
 lazy from gtm.runtime.retry import Backoff
 
 if TYPE_CHECKING:
@@ -42,7 +46,8 @@ Row = dict[str, Any]
 
 async def watch[Value](
     client: ApiClient,
-    fetch: Callable[[], Awaitable[Value]],
+    fetch: Callable[[], Awaitable[object]],
+    response_type: type[Value],
     print_table: Callable[[Value, Console], None],
     to_lines: Callable[[Value], dict[str, str]],
     output: Output,
@@ -61,8 +66,9 @@ async def watch[Value](
             changed.clear()
             text = ""
             try:
-                value = await fetch()
-                text = _frame(value, print_table, to_lines(value), previous_lines, output)
+                response = await fetch()
+                value = decode(response_type, response)
+                text = _frame(response, partial(print_table, value), to_lines(value), previous_lines, output)
                 previous_lines = to_lines(value)
                 last_error = ""
             except ApiUnreachable as error:
@@ -93,9 +99,9 @@ async def _listen(client: ApiClient, change_event: asyncio.Event) -> None:
         await backoff.wait(retry_after_s)
 
 
-def _frame[Value](
-    value: Value,
-    print_table: Callable[[Value, Console], None],
+def _frame(
+    value: object,
+    print_table: Callable[[Console], None],
     current_line_by_item: dict[str, str],
     previous_line_by_item: dict[str, str],
     output: Output,
@@ -105,7 +111,7 @@ def _frame[Value](
     if output is Output.YAML:
         return f"---\n{render(value, output, lambda _console: None)}"
     if sys.stdout.isatty():
-        return _CLEAR + render(value, output, lambda console: print_table(value, console))
+        return _CLEAR + render(value, output, print_table)
     timestamp = time.strftime("%H:%M:%S")
     return "".join(
         f"{timestamp}  {escape_line(line)}\n"
@@ -133,125 +139,124 @@ def _format_status_line(item_name: str, text: str) -> str:
     return f"{item_name}: {text}" if text else item_name
 
 
-def status_lines(status: Row) -> dict[str, str]:
+def status_lines(status: Status) -> dict[str, str]:
     """Return lines for etcd, alerts, clusters, gateways and active overrides."""
     gateways = {
-        f"gateway {row['gateway']}": "; ".join([row["state"], *(nack["message"] for nack in row["nacks"])])
-        for row in status["gateways"]
+        f"gateway {row.gateway}": "; ".join([row.state, *(nack.message for nack in row.nacks)])
+        for row in status.gateways
     }
     overrides = {
-        f"override {row['id']}": f"{row.get('service') or 'all services'}, by {row['owner']}: {row['reason']}"
-        for row in status["overrides"]
-        if row["remaining_s"] != 0
+        f"override {row.id}": f"{row.service or 'all services'}, by {row.owner}: {row.reason}"
+        for row in status.overrides
+        if row.remaining_s != 0
     }
-    etcd = {"etcd": "ok" if status["etcd_connected"] else "unreachable"}
-    if (status.get("etcd_database") or {}).get("nospace"):
+    etcd = {"etcd": "ok" if status.etcd_connected else "unreachable"}
+    if status.etcd_database and status.etcd_database.nospace:
         etcd = {"etcd": "full"}
-    incidents = zip(status.get("incidents", ()), status["alarms"], strict=True)
-    alarms = {f"! {row['id']}": alarm for row, alarm in incidents}
-    rollouts = [row for row in status.get("activity", ()) if row["kind"] == "rollout"]
-    activity = {f"rollout of {row['services'][0]}": row["summary"] for row in rollouts}
-    for row in status.get("single_active", ()):
-        activity[f"active cluster of {', '.join(row['services'])}"] = (
-            f"{row['active'] or 'none'}, {row['state']}"
+    incidents = zip(status.incidents, status.alarms, strict=True)
+    alarms = {f"! {row.id}": alarm for row, alarm in incidents}
+    rollouts = [row for row in status.activity if row.kind == "rollout"]
+    activity = {f"rollout of {row.services[0]}": row.summary for row in rollouts}
+    for group in status.single_active:
+        activity[f"active cluster of {', '.join(group.services)}"] = (
+            f"{group.active or 'none'}, {group.state}"
         )
-    peers = {f"peer {row['address']}": describe_node(row) for row in status.get("nodes", ())[1:]}
-    clusters = cluster_lines(status["clusters"])
+    peers = {f"peer {row.address}": describe_node(row) for row in (status.nodes or ())[1:]}
+    clusters = cluster_lines(status.clusters)
     return {**etcd, **alarms, **activity, **peers, **clusters, **gateways, **overrides}
 
 
-def describe_node(node: Row) -> str:
+def describe_node(node: NodeStatus) -> str:
     """Return the state of a `gtm up` node, with the kinds of its differences and its count of incidents."""
-    kinds = dict.fromkeys(difference["kind"] for difference in node["differences"])
-    state = "this node" if node["state"] == "self" else node["state"]
+    kinds = dict.fromkeys(difference.kind for difference in node.differences)
+    state = "this node" if node.state == "self" else node.state
     state = f"{state} in {', '.join(kinds)}" if kinds else state
-    count = node.get("open_incidents")
+    count = node.open_incidents
     return state if count is None else f"{state}, {count or 'no'} incident{'' if count == 1 else 's'}"
 
 
-def describe_agent(cluster: Row) -> str:
+def describe_agent(cluster: ClusterRow) -> str:
     """Return the agent's liveness, or `none` if the cluster has only targets."""
-    if not cluster.get("has_agent", True):
+    if not cluster.has_agent:
         return "none"
-    return "unknown" if cluster.get("stale") else cluster["liveness"] or "-"
+    return "unknown" if cluster.stale else cluster.liveness or "-"
 
 
-def describe_own_checks(cluster: Row) -> str:
+def describe_own_checks(cluster: ClusterRow) -> str:
     """Describe the checks that the responding process runs while etcd is unreachable."""
-    checks = cluster.get("own_checks")
-    return str(msgspec.convert(checks, ClusterChecks)) if checks else "no result"
+    return str(cluster.own_checks) if cluster.own_checks else "no result"
 
 
-def describe_gateways(cluster: Row) -> str:
+def describe_gateways(cluster: ClusterRow) -> str:
     """Count the usable gateways. They are in rotation only if their cluster is active."""
-    if not cluster.get("has_agent", True):
+    if not cluster.has_agent:
         return "none"
-    usable = 0 if cluster["liveness"] == "LOST" else len(cluster["gateways_in"])
-    count = f"{usable}/{len(cluster['gateways'])}"
-    return f"{count} in rotation" if cluster["state"] == "active" else f"{count} ready, unused"
+    usable = 0 if cluster.liveness == "LOST" else len(cluster.gateways_in)
+    count = f"{usable}/{len(cluster.gateways)}"
+    return f"{count} in rotation" if cluster.state == "active" else f"{count} ready, unused"
 
 
-def is_cluster_report_stale(cluster: Row) -> bool:
+def is_cluster_report_stale(cluster: ClusterRow) -> bool:
     """Return whether the cluster's numbers are from the last report before its agent or etcd was lost."""
-    return cluster["liveness"] in ("STALE", "LOST") or bool(cluster.get("stale"))
+    return cluster.liveness in ("STALE", "LOST") or bool(cluster.stale)
 
 
-def describe_endpoints(cluster: Row, *, with_age: bool = True) -> str:
+def describe_endpoints(cluster: ClusterRow, *, with_age: bool = True) -> str:
     """Count the healthy endpoints. Old numbers are in the past tense."""
-    count = f"{cluster['healthy']}/{cluster['endpoints']}"
+    count = f"{cluster.healthy}/{cluster.endpoints}"
     if not is_cluster_report_stale(cluster):
-        return f"{count} healthy" + (f", {cluster['unknown']} unknown" if cluster.get("unknown") else "")
-    age_s = cluster.get("data_age_s") if with_age else None
+        return f"{count} healthy" + (f", {cluster.unknown} unknown" if cluster.unknown else "")
+    age_s = cluster.data_age_s if with_age else None
     return f"was {count}, " + (f"{humanize_duration(age_s)} ago" if age_s else "now unknown")
 
 
-def describe_out_of_rotation(cluster: Row) -> list[str]:
+def describe_out_of_rotation(cluster: ClusterRow) -> list[str]:
     """Name the listeners, sources and services for which a cluster is out of rotation."""
-    if cluster["liveness"] == "LOST":
+    if cluster.liveness == "LOST":
         return ["all services"]
     return [
-        *cluster["sides_out"],
-        *(f"from {link}" for link in cluster["links_down"]),
+        *cluster.sides_out,
+        *(f"from {link}" for link in cluster.links_down),
         *_services_out(cluster),
     ]
 
 
-def _services_out(cluster: Row) -> list[str]:
-    services = cluster.get("services_out", [])
-    if not services or cluster["liveness"] == "LOST":
+def _services_out(cluster: ClusterRow) -> list[str]:
+    services = cluster.services_out
+    if not services or cluster.liveness == "LOST":
         return []
     return [f"for {services[0]}" if len(services) == 1 else f"for {len(services)} services"]
 
 
-def cluster_lines(rows: list[Row]) -> dict[str, str]:
+def cluster_lines(rows: list[ClusterRow]) -> dict[str, str]:
     return {
-        row["name"]: ", ".join(
+        row.name: ", ".join(
             [
-                row["state"] if row["state"] == "active" else f"{row['state']} (receives no traffic)",
-                *([f"own checks {describe_own_checks(row)}"] if row.get("stale") else []),
+                row.state if row.state == "active" else f"{row.state} (receives no traffic)",
+                *([f"own checks {describe_own_checks(row)}"] if row.stale else []),
                 f"agent {describe_agent(row)}",
                 f"gateways {describe_gateways(row)}",
                 f"endpoints {describe_endpoints(row, with_age=False)}",
-                *(f"{listener} out of rotation" for listener in row["sides_out"]),
+                *(f"{listener} out of rotation" for listener in row.sides_out),
                 *(f"out of rotation {services}" for services in _services_out(row)),
-                *(f"unreachable from {link}" for link in row["links_down"]),
+                *(f"unreachable from {link}" for link in row.links_down),
             ]
         )
         for row in rows
     }
 
 
-def witness_lines(rows: list[Row]) -> dict[str, str]:
-    return {row["name"]: ", ".join([f"at {row['site']}", *_describe_witness(row)]) for row in rows}
+def witness_lines(rows: list[WitnessRow]) -> dict[str, str]:
+    return {row.name: ", ".join([f"at {row.site}", *_describe_witness(row)]) for row in rows}
 
 
-def _describe_witness(witness: Row) -> list[str]:
-    if witness.get("stale"):
+def _describe_witness(witness: WitnessRow) -> list[str]:
+    if witness.stale:
         return ["unknown while etcd is unreachable"]
     return [
-        "silent" if witness["silent"] or not witness["heartbeat"] else "reporting",
-        "may vote" if witness["may_vote"] else "may not vote",
-        *(f"can't reach {target}" for target in witness["unreachable"]),
+        "silent" if witness.silent or not witness.heartbeat else "reporting",
+        "may vote" if witness.may_vote else "may not vote",
+        *(f"can't reach {target}" for target in witness.unreachable),
     ]
 
 

@@ -9,8 +9,8 @@ import structlog
 
 from gtm.api.client import ApiClient, ConditionalBody
 from gtm.api.http.conditional import etag_of
-from gtm.control.writes.name_removals import HeldEdit
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite
+from gtm.model.held_edit import HeldEdit
 from gtm.model.ids import DocumentKey
 from gtm.runtime.retry import Backoff
 from gtm.sync.reconcile import JsonObject, key_of

@@ -84,7 +84,7 @@ async def until_moved(eu: Stage, addresses: Iterable[str], backend: str) -> list
 
 def _amiss(manager: SmallManager) -> dict[str, str]:
     rows = gateway_views(manager.world, {})
-    return {str(row["gateway"]): str(row["state"]) for row in rows if row["state"] != "SYNCED"}
+    return {row.gateway: row.state for row in rows if row.state != "SYNCED"}
 
 
 async def measure(folder: Path, gateways: int, changes: int) -> Moves:

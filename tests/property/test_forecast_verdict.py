@@ -4,13 +4,14 @@
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.api.handlers.fleet import WhatIf
 from gtm.model.override import Action, Override
 from gtm.model.plan import Liveness
 from gtm.recovery.plans.readiness.evidence import Observer
 from gtm.routing.compute import compute_plan
 from gtm.routing.guards.overrides import check_switch
 from tests.property.test_plan import FEW, worlds
+from tests.support.whatif import whatif_json
 from tests.unit.routing.simulation.test_impact import fleet
 
 NAMES = ("ap", "eu", "us")
@@ -22,7 +23,7 @@ busy_fleets = st.builds(fleet, st.fixed_dictionaries(dict.fromkeys(NAMES, st.int
 def test_a_verdict_is_safe_only_if_its_figures_and_the_safety_checks_are(world, way, is_current, data):
     assume(world.clusters())
     names = data.draw(st.lists(st.sampled_from(sorted(world.clusters())), min_size=1, unique=True))
-    forecast = _forecast(world, WhatIf(**{way: names}), {}, Observer(is_current=is_current))
+    forecast = whatif_json(world, WhatIf(**{way: names}), {}, Observer(is_current=is_current))
     result = forecast["verdict"]["result"]
 
     clusters = compute_plan(world)[0].clusters

@@ -6,7 +6,7 @@ from unittest.mock import patch
 from hypothesis import assume, given
 from hypothesis import strategies as st
 
-from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.api.handlers.fleet import WhatIf
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER
 from gtm.recovery.plans.readiness.sites import recovery_status
@@ -15,6 +15,7 @@ from gtm.routing.simulation import site_loss
 from gtm.routing.simulation.losses import after_loss
 from tests.property.test_equivalent_services import with_similar_services
 from tests.property.test_plan import FEW, worlds
+from tests.support.whatif import whatif_json
 from tests.unit.routing.test_site_verdict import members
 
 
@@ -42,7 +43,7 @@ def test_neither_shared_plans_nor_the_cache_of_another_state_change_a_verdict(wo
 
     def verdicts(cache):
         fleet = DoctorInput(world=world, now_s=0, heartbeat_s=5, etcd_members=(), etcd=etcd, plan_cache=cache)
-        return find_risks(fleet), _forecast(world, WhatIf(without=[lost]), {}, ANY_OBSERVER, etcd, cache)
+        return find_risks(fleet), whatif_json(world, WhatIf(without=[lost]), {}, ANY_OBSERVER, etcd, cache)
 
     with patch.object(site_loss, "find_equivalents", return_value={}):
         separate = verdicts(None)

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Generates the OpenAPI 3.1 document that managers serve, from the route table in `gtm.api.routes`.
+"""Generates the OpenAPI 3.1 document that managers serve, from the routes in `gtm.api.routes`.
 
 Descriptions come from the docstrings of the handlers and of the body and response fields.
 """
@@ -105,7 +105,7 @@ def api() -> dict[str, str]:
         "servers": [{"url": "/", "description": "The manager or DNS node that serves this document."}],
         "tags": [{"name": name, "description": text} for name, text in _TAGS.items()],
         "paths": dict(sorted(paths.items())),
-        "components": {"schemas": schemas, **_components()},
+        "components": {"schemas": dict(sorted(schemas.items())), **_components()},
     }
     # `maxItems` says the same, and openapi-python-client cannot read a schema that is just `false`.
     text = msgspec.json.encode(value).replace(b',"items":false', b"")

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 from rich.console import Console
 
-from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.api.handlers.fleet import WhatIf
 from gtm.cli.render.forecasts import show_whole_forecast
 from gtm.incidents.compute import compute_incidents
 from gtm.model.report import ClusterProfile
@@ -16,6 +16,7 @@ from gtm.routing.simulation.site_loss import assess_loss
 from gtm.store import keys
 from tests.simulation.ingress_fleet import CERTIFICATE_REQUIRED, REFUSED, IngressFleet, Response
 from tests.support.ingress_records import balancer
+from tests.support.whatif import whatif_json
 
 THREE, CLUSTERS = ["shop/a", "shop/b", "shop/c"], ("eu", "us", "ap")
 SHOP_A, ADMIN = "a.shop.example.com", "admin.example.com"
@@ -105,7 +106,7 @@ def test_whatif_says_yes_for_hosts_that_never_give_2xx_and_they_leave(status):
     console = Console(width=80)
     with console.capture() as output:
         show_whole_forecast(
-            _forecast(fleet.cycle.world, WhatIf(without=["eu"]), {}, ANY_OBSERVER), console, ["eu"]
+            whatif_json(fleet.cycle.world, WhatIf(without=["eu"]), {}, ANY_OBSERVER), console, ["eu"]
         )
     assert "Would DNS leave eu? yes, if the load balancer stops responding or gives errors" in output.get()
     fleet.kill("eu")

@@ -196,7 +196,7 @@ def test_an_address_that_has_never_responded_stops_an_upgrade_only_if_it_is_the_
 def test_a_load_balancer_is_in_rotation_until_all_its_hosts_have_left(has_own_check):
     def counts():
         rows = cluster_views(fleet.cycle.world, fleet.cycle.plan)
-        return {row["name"]: len(row["gateways_in"]) for row in rows}
+        return {row.name: len(row.gateways_in) for row in rows}
 
     fleet = IngressFleet(TWENTY[:2], errors={("eu", LOGIN_HOST): "HTTP 503"})
     if has_own_check:

@@ -5,7 +5,7 @@ import pytest
 from msgspec.structs import replace
 from rich.console import Console
 
-from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.api.handlers.fleet import WhatIf
 from gtm.cli.render.forecasts import show_whole_forecast
 from gtm.manager.outputs.local_answers import LocalCheckResults, narrow_plan
 from gtm.model.ids import ServiceKey
@@ -15,6 +15,7 @@ from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER
 from gtm.store import keys
 from tests.simulation.ingress_fleet import IngressFleet
 from tests.support.ingress_records import balancer, host_of, ingress_report
+from tests.support.whatif import whatif_json
 
 CHECKED, BYSTANDER = ["a/a", "b/a", "c/a"], "z/a"
 EVERYWHERE, STANDBYS = ("eu", "us", "ap"), ("us", "ap")
@@ -138,7 +139,7 @@ def test_whatif_and_doctor_report_a_host_that_cannot_be_requested():
 def whatif_output(fleet):
     console, forecast = (
         Console(width=200),
-        _forecast(fleet.cycle.world, WhatIf(without=["eu"]), {}, ANY_OBSERVER),
+        whatif_json(fleet.cycle.world, WhatIf(without=["eu"]), {}, ANY_OBSERVER),
     )
     with console.capture() as output:
         show_whole_forecast(forecast, console, ["eu"])

@@ -13,10 +13,12 @@ from typing import TYPE_CHECKING
 
 import structlog
 from aiohttp import web
+from msgspec import UNSET
 
 from gtm.api.auth.tokens import PREFIX, AccessFileWatcher
-from gtm.api.http.responses import Forbidden, Handler, RateLimited, Unauthenticated, json_response, peer_of
+from gtm.api.http.responses import Forbidden, Handler, RateLimited, Unauthenticated, peer_of
 from gtm.api.roles import AuthMethod, Caller, Role
+from gtm.api.schemas.responses import SessionState
 from gtm.identity.spiffe_id import AGENT, DNS, MANAGER, OPERATOR, PERSON, SpiffeId
 from gtm.model.errors import ConfigError
 from gtm.xds.rate_limiter import AdmissionRate
@@ -181,12 +183,8 @@ class OwnerAuthenticator(Authenticator):
         return self._owner
 
 
-async def show_session(request: web.Request) -> web.Response:
-    """Show the caller's name and role."""
-    caller = caller_of(request)
-    identity = {"name": caller.name, "role": caller.role.value, "proof": caller.auth_method.value}
-    limit = {"namespaces": caller.namespaces} if caller.namespaces else {}
-    return json_response({**identity, **limit})
+def session_of(caller: Caller) -> SessionState:
+    return SessionState(caller.name, caller.role.value, caller.auth_method.value, caller.namespaces or UNSET)
 
 
 def _reject_cross_site_writes(request: web.Request) -> None:

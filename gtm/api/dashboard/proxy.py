@@ -12,10 +12,10 @@ from contextlib import asynccontextmanager, suppress
 import aiohttp
 from aiohttp import web
 
-from gtm.api.auth.middleware import OwnerAuthenticator, show_session
+from gtm.api.auth.middleware import OwnerAuthenticator, caller_of, session_of
 from gtm.api.client import ApiClient, ApiUnreachable
 from gtm.api.dashboard.pages import add_pages
-from gtm.api.http.responses import error_middleware, error_response
+from gtm.api.http.responses import error_middleware, error_response, json_response
 from gtm.api.http.route import MAX_BODY_BYTES
 from gtm.runtime.waiting import cancel_and_wait
 
@@ -37,7 +37,7 @@ async def serve_dashboard(client: ApiClient, port: int = 0) -> AsyncIterator[str
     )
     forwarder = _Forwarder(client)
     add_pages(application, authenticator.login_hint)
-    application.router.add_get("/api/v1/session", show_session)
+    application.router.add_get("/api/v1/session", _show_session)
     application.router.add_route("*", "/api/v1/{path:.+}", forwarder.forward)
     runner = web.AppRunner(application, access_log=None, shutdown_timeout=0.5)
     await runner.setup()
@@ -48,6 +48,10 @@ async def serve_dashboard(client: ApiClient, port: int = 0) -> AsyncIterator[str
     finally:
         await cancel_and_wait(watcher)
         await runner.cleanup()
+
+
+async def _show_session(request: web.Request) -> web.Response:
+    return json_response(session_of(caller_of(request)))
 
 
 class _Forwarder:

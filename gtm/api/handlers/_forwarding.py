@@ -3,6 +3,7 @@
 
 from collections.abc import Awaitable, Mapping, Sequence
 
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from gtm.control.manager_protocol import Manager
@@ -19,11 +20,11 @@ async def dry_run_on_peers(
     added: Sequence[Override],
     removed_ids: Sequence[str] = (),
     selectors: Sequence[OverrideSelector] = (),
-) -> dict[str, list[PeerOutcome]]:
+) -> tuple[PeerOutcome, ...] | UnsetType:
     """Return the `peers` field of a dry run's response, if there are peers."""
     peers = peers_of(manager)
     by_id = {new_override_id(override): override for override in added}
-    return {"peers": await peers.change_overrides(None, by_id, removed_ids, selectors)} if peers else {}
+    return tuple(await peers.change_overrides(None, by_id, removed_ids, selectors)) if peers else UNSET
 
 
 def with_missed_peers(verdict: ForecastVerdict, outcomes: Sequence[PeerOutcome]) -> ForecastVerdict:
@@ -43,7 +44,7 @@ async def write_and_forward(
     added: Mapping[str, Override],
     removed_ids: Sequence[str] = (),
     selectors: Sequence[OverrideSelector] = (),
-) -> dict[str, list[PeerOutcome]]:
+) -> tuple[PeerOutcome, ...] | UnsetType:
     """Return the response's `peers` field, if there are peers. They get no change that this node rejects."""
     peers = peers_of(manager)
     try:
@@ -53,4 +54,4 @@ async def write_and_forward(
         outcomes = await peers.change_overrides(actor, added, removed_ids, selectors) if peers else []
         missed = (f"peer {outcome.peer} {outcome.error}" for outcome in outcomes if outcome.error)
         raise NotSaved(". ".join([str(error), *missed])) from error
-    return {"peers": await peers.change_overrides(actor, added, removed_ids, selectors)} if peers else {}
+    return tuple(await peers.change_overrides(actor, added, removed_ids, selectors)) if peers else UNSET

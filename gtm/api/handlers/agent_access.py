@@ -1,10 +1,9 @@
 # SPDX-License-Identifier: Apache-2.0
 """`GET agent-access`: lists the etcd users that must be removed or added. Managers cannot change users."""
 
-from aiohttp import web
 from msgspec import Struct
 
-from gtm.api.http.responses import json_response
+from gtm.api.adapter import Routes
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes.agent_access import endpoints_with_users
 from gtm.incidents.agent_access import mismatched_access
@@ -22,13 +21,10 @@ class MismatchedAccess(Struct):
     """The manager's etcd endpoints. Empty unless client certificates name etcd's users."""
 
 
-class AgentAccessReads:
-    """The handler for `GET agent-access`."""
+routes = Routes()
 
-    def __init__(self, manager: Manager) -> None:
-        self._manager = manager
 
-    async def mismatched(self, _request: web.Request) -> web.Response:
-        """List the agents whose etcd user must be removed or added."""
-        clusters = dict(mismatched_access(self._manager.world))
-        return json_response(MismatchedAccess(clusters, list(endpoints_with_users(self._manager.store))))
+@routes.get("agent-access")
+async def mismatched(manager: Manager) -> MismatchedAccess:
+    """List the agents whose etcd user must be removed or added."""
+    return MismatchedAccess(dict(mismatched_access(manager.world)), list(endpoints_with_users(manager.store)))

@@ -7,10 +7,11 @@ The rules are in `gtm.policy.analysis.rules`, `gtm.control.diagnostics.reported_
 
 import asyncio
 
-from aiohttp import web
 from msgspec import Struct
 
-from gtm.api.http.responses import json_response, read_body
+from gtm.api.adapter import Routes
+from gtm.api.http.route import MAX_MANIFEST_BYTES
+from gtm.api.roles import Role
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes.findings import findings_of, gateway_use_of
 from gtm.control.writes.plan_change import with_changes_applied
@@ -69,20 +70,13 @@ class Analysis(Struct):
     """The findings, errors first."""
 
 
-class AnalyzeHandler:
-    """The handler for `POST analyze`."""
+routes = Routes()
 
-    def __init__(self, manager: Manager) -> None:
-        self._manager = manager
 
-    async def analyze(self, request: web.Request) -> web.Response:
-        """Analyze the stored resources and optional manifests, including checks against cluster reports."""
-        body = await read_body(request, Analyze)
-        manager = self._manager
-        analysis = await asyncio.to_thread(
-            analysis_of, manager.world, body.text, etcd_connected=manager.connected
-        )
-        return json_response(analysis)
+@routes.post("analyze", required_role=Role.VIEWER, max_body_bytes=MAX_MANIFEST_BYTES)
+async def analyze(manager: Manager, body: Analyze) -> Analysis:
+    """Analyze the stored resources and optional manifests, including checks against cluster reports."""
+    return await asyncio.to_thread(analysis_of, manager.world, body.text, etcd_connected=manager.connected)
 
 
 def analysis_of(world: World, manifest_text: str | None, *, etcd_connected: bool = True) -> Analysis:

@@ -5,10 +5,10 @@ import asyncio
 from ipaddress import ip_address
 from pathlib import Path
 
-from aiohttp import web
 from msgspec import Struct
 
-from gtm.api.http.responses import error_response, json_response
+from gtm.api.adapter import Routes
+from gtm.api.http.responses import Unavailable
 from gtm.control.manager_protocol import Manager
 from gtm.dns.geo.maxmind import look_up_geoip_place
 from gtm.model.errors import ConfigError
@@ -29,25 +29,23 @@ class ClientLocation(Struct):
     """The part of that area around a site, if the coordinates are in one."""
 
 
-class ClientMapReads:
-    """The handler for `GET client-location`."""
+routes = Routes()
 
-    def __init__(self, manager: Manager) -> None:
-        self._manager = manager
 
-    async def locate(self, request: web.Request) -> web.Response:
-        """Look up an address in the ClientMap's GeoIP database. Without one, the location is empty."""
-        try:
-            client = ip_address(request.query.get("address", ""))
-        except ValueError as error:
-            raise ConfigError([f"address: {error}"]) from None
-        client_map = self._manager.world.client_map()
-        if client_map is None or client_map.spec.maxmind is None:
-            return json_response(ClientLocation())
-        try:
-            location = await asyncio.to_thread(
-                look_up_geoip_place, Path(client_map.spec.maxmind), client, client_map.spec.sub_areas
-            )
-        except ConfigError as error:
-            return error_response(503, "unavailable", list(error.faults))
-        return json_response(ClientLocation(*location))
+@routes.get("client-location")
+async def locate(manager: Manager, *, address: str = "") -> ClientLocation:
+    """Look up an address in the ClientMap's GeoIP database. Without one, the location is empty."""
+    try:
+        client = ip_address(address)
+    except ValueError as error:
+        raise ConfigError([f"address: {error}"]) from None
+    client_map = manager.world.client_map()
+    if client_map is None or client_map.spec.maxmind is None:
+        return ClientLocation()
+    try:
+        location = await asyncio.to_thread(
+            look_up_geoip_place, Path(client_map.spec.maxmind), client, client_map.spec.sub_areas
+        )
+    except ConfigError as error:
+        raise Unavailable(error.faults) from error
+    return ClientLocation(*location)

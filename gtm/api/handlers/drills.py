@@ -5,15 +5,17 @@ All roles can read and forecast. Running, aborting and stopping drills takes the
 """
 
 import asyncio
+import dataclasses
 
 import msgspec
-from aiohttp import web
 
-from gtm.api.auth.middleware import caller_of
-from gtm.api.handlers.changes import ReasonedRequest, actor_of, require_reason
-from gtm.api.http.pagination import paginate
-from gtm.api.http.responses import json_response, read_body
+from gtm.api.adapter import Routes, require_reason
+from gtm.api.handlers.changes import ReasonedRequest
+from gtm.api.http.pagination import PAGE_PARAMETERS, Page, Pager
+from gtm.api.http.route import REASON, REASON_IF_FORCED, JsonSchema
 from gtm.api.roles import Caller, Role, namespace_error
+from gtm.api.schemas.forecasts import DrillForecast, DrillWhole
+from gtm.api.schemas.responses import Answered, Drills, Entered, Removed
 from gtm.control.drills import history
 from gtm.control.drills.aftermath import read_routing_after
 from gtm.control.drills.clients import plan_drill_clients
@@ -23,11 +25,11 @@ from gtm.control.drills.recovery_runs import advance_recovery
 from gtm.control.drills.repository import DrillRepository
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
-from gtm.control.peer_protocol import drill_repository, peers_of
+from gtm.control.peer_protocol import peers_of
 from gtm.control.views.dates import run_with_dates, with_dates
 from gtm.control.views.readiness import observer_of
 from gtm.control.writes.transactions import Actor
-from gtm.drill.records import Direction, Event
+from gtm.drill.records import Direction, DrillRecoveryProgress, Event, State
 from gtm.drill.recovery.admission import check_recovery
 from gtm.drill.report.redaction import redact_scenario
 from gtm.drill.scenarios.parser import ParsedScenario, read_drill_scenario
@@ -37,6 +39,10 @@ from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey, OneBasedIndex
 from gtm.model.world import World
 from gtm.routing.simulation.verdict import forecast_verdict
+
+_TEXT_OR_PLAN: JsonSchema = {
+    "anyOf": [{"properties": {field: {"minLength": 1}}, "required": [field]} for field in ("text", "plan")]
+}
 
 DrillPlanName = str
 """The name of a DrillPlan resource."""
@@ -103,172 +109,165 @@ class DrillRestoreRequest(Why):
     """Whether the healthy sites that the drill took out return without a ramp, because a survivor failed."""
 
 
-class DrillReads:
-    """The read-only drill handlers."""
-
-    def __init__(self, manager: Manager) -> None:
-        self._manager = manager
-        self._repository = DrillRepository(manager)
-        self._index: history.DrillSummaryCache | None = None
-
-    async def overview(self, request: web.Request) -> web.Response:
-        """List the running and past drills, and show whether drills are stopped."""
-        self._index = self._index or history.DrillSummaryCache(self._manager.store)
-        overview = await self._index.overview(self._manager.world.clock)
-        rows, status, headers = paginate(request, overview["drills"], lambda row: str(row["id"]))
-        return json_response({**overview, "drills": rows}, status, headers)
-
-    async def one(self, request: web.Request) -> web.Response:
-        """Show one drill. Once it has ended, also show its report and whether routing is back."""
-        drill = await history.read_drill(self._manager.store, request.match_info["id"])
-        drill["routing"] = await read_routing_after(self._manager, drill)
-        drill["state"]["began_at"] = self._manager.world.calendar.unix_time(drill["state"]["began_at"])
-        return json_response(drill)
-
-    async def forecast(self, request: web.Request) -> web.Response:
-        """Forecast a drill and run its safety checks. Nothing is changed."""
-        body = await read_body(request, Wanted)
-        scenario = _scenario_of(body, self._manager.world)
-        assessment = await self._repository.assess(scenario.spec, is_lab=body.lab)
-        store = self._manager.store
-        now = self._manager.world.clock
-        unforceable = await start_blockers(store, now, forced=True)
-        failed_checks = [*(unforceable or await start_blockers(store, now)), *assessment.refusals]
-        if peers := peers_of(self._manager):
-            spec = DrillPlanSpec.model_validate(assessment.scenario)
-            peer_checks, peer_obstacles = await peers.check_drill(spec, is_lab=body.lab)
-            failed_checks += [*peer_obstacles, *peer_checks]
-            unforceable += peer_obstacles
-        skipped = check_recovery(self._manager.world, scenario.spec, observer_of(self._manager))
-        # `gtm drill plan --probe` sends these headers to the survivors.
-        may_read_headers = bool(body.text) or _may_run_drills(caller_of(request))
-        verdict = await asyncio.to_thread(
-            forecast_verdict,
-            assessment.forecast.changes,
-            self._manager.world,
-            self._manager.plan,
-            is_current=self._manager.connected,
-            rejections=skipped + failed_checks,
-            action="drill",
-        )
-        fields = {
-            "verdict": verdict,
-            "scenario": assessment.scenario if may_read_headers else redact_scenario(assessment.scenario),
-            "refusals": skipped + failed_checks,
-            "final": skipped + unforceable,
-            "left_out": scenario.ignored_parts,
-            "clients": await plan_drill_clients(self._manager, assessment),
-        }
-        return json_response({**msgspec.to_builtins(assessment), **fields})
+routes = Routes()
 
 
-class DrillChanges:
-    """The drill handlers that need the operator role."""
-
-    def __init__(self, manager: Manager, local_drills: InProcessDrills) -> None:
-        self._manager = manager
-        self._local_drills = local_drills
-        self._repository = drill_repository(manager)
-
-    async def begin(self, request: web.Request) -> web.Response:
-        """Acquire the lock for a drill. The caller runs the drill and sends heartbeats."""
-        body = await read_body(request, Wanted)
-        spec, actor = self._spec_and_actor(request, body)
-        state = await self._repository.begin(
-            spec, actor, needs_approval=body.approval, plan_name=body.plan, is_lab=body.lab
-        )
-        return json_response(with_dates(state, self._manager.world.calendar, "began_at"))
-
-    async def start(self, request: web.Request) -> web.Response:
-        """Run a drill in this process, for clients that cannot stay connected, such as browsers. Approval and
-        faults that need a lab are not supported.
-        """
-        body = await read_body(request, Wanted)
-        spec, actor = self._spec_and_actor(request, body)
-        if body.approval:
-            raise ConfigError(["approval: is not supported here; use `gtm drill run --require-approval`"])
-        state = await self._local_drills.start(spec, actor, body.plan)
-        state = msgspec.structs.replace(state, scenario=redact_scenario(state.scenario))
-        return json_response(with_dates(state, self._manager.world.calendar, "began_at"))
-
-    def _spec_and_actor(self, request: web.Request, drill_request: Wanted) -> tuple[DrillPlanSpec, Actor]:
-        actor = _redacted_actor_of(request, drill_request.reason, forced=drill_request.force)
-        require_reason(drill_request.reason, "a drill")
-        return _scenario_of(drill_request, self._manager.world).spec, actor
-
-    async def phase(self, request: web.Request) -> web.Response:
-        """Enter a phase: repeat the safety checks and set its overrides. In the first phase, agents also
-        inject their faults, and the response says what they did.
-        """
-        body = await read_body(request, Entering)
-        drill_id = request.match_info["id"]
-        actor = _redacted_actor_of(request, body.reason, forced=body.force)
-        override_ids = await self._repository.enter(drill_id, body.number, actor)
-        agent_actions = await self._repository.wait_for_agents(drill_id) if body.number == 1 else ()
-        return json_response({"overrides": override_ids, "done": agent_actions})
-
-    async def beat(self, request: web.Request) -> web.Response:
-        """Send a drill heartbeat. If the drill must end, `end` says why."""
-        body = await read_body(request, Beat)
-        actor_of(request, "")
-        end_reason = await self._repository.beat(
-            request.match_info["id"], body.phase, body.events, body.progress
-        )
-        return json_response({"end": end_reason})
-
-    async def recover(self, request: web.Request) -> web.Response:
-        """Start a run of the drill's RecoveryPlan unless it has started, and show its progress."""
-        body = await read_body(request, DrillRecoveryRequest)
-        drill_id = request.match_info["id"]
-        actor = actor_of(request, drill_id)
-        progress = await advance_recovery(self._manager, drill_id, body.direction, actor)
-        run = progress.run and run_with_dates(progress.run, self._manager.world.calendar)
-        return json_response(msgspec.structs.replace(progress, run=run))
-
-    async def restore(self, request: web.Request) -> web.Response:
-        """Remove the drill's overrides."""
-        body = await read_body(request, DrillRestoreRequest)
-        actor = _redacted_actor_of(request, body.reason)
-        removed = await self._repository.restore(request.match_info["id"], actor, at_once=body.at_once)
-        return json_response({"removed": removed})
-
-    async def report(self, request: web.Request) -> web.Response:
-        """Store the drill's report and end the drill."""
-        body = await read_body(request, Ending)
-        await self._repository.finish(
-            request.match_info["id"], body.outcome, body.report, actor_of(request, "")
-        )
-        return json_response({"kept": True})
-
-    async def abort(self, request: web.Request) -> web.Response:
-        """Abort the drill."""
-        body = await read_body(request, Why)
-        await self._repository.abort(request.match_info["id"], _redacted_actor_of(request, body.reason))
-        return json_response({"aborting": True})
-
-    async def approve(self, request: web.Request) -> web.Response:
-        """Approve a drill that another person started."""
-        body = await read_body(request, Why)
-        await self._repository.approve(request.match_info["id"], _redacted_actor_of(request, body.reason))
-        return json_response({"approved": True})
-
-    async def stop(self, request: web.Request) -> web.Response:
-        """Engage the kill switch: end all drills and block new ones."""
-        body = await read_body(request, Why)
-        return json_response(
-            {"removed": await self._repository.stop(_redacted_actor_of(request, body.reason))}
-        )
-
-    async def allow(self, request: web.Request) -> web.Response:
-        """Release the kill switch, so that drills can run again."""
-        body = await read_body(request, Why)
-        await self._repository.allow(_redacted_actor_of(request, body.reason))
-        return json_response({"allowed": True})
+@routes.get("drills")
+async def overview(manager: Manager, index: history.DrillSummaryCache, pager: Pager) -> Page[Drills]:
+    """List the running and past drills, and show whether drills are stopped."""
+    overview = await index.overview(manager.world.clock)
+    page = pager.page(overview["drills"], lambda row: str(row["id"]))
+    return Page(msgspec.convert({**overview, "drills": page.body}, Drills), page.headers)
 
 
-def _redacted_actor_of(request: web.Request, reason: str, *, forced: bool = False) -> Actor:
+@routes.get("drills/{id}")
+async def one(manager: Manager, id_: str) -> DrillWhole:
+    """Show one drill. Once it has ended, also show its report and whether routing is back."""
+    drill = await history.read_drill(manager.store, id_)
+    routing = await read_routing_after(manager, drill)
+    state = with_dates(msgspec.convert(drill["state"], State), manager.world.calendar, "began_at")
+    return DrillWhole(state=state, report=drill["report"], routing=routing)
+
+
+@routes.post("drills/forecast", _TEXT_OR_PLAN, required_role=Role.VIEWER)
+async def forecast(manager: Manager, caller: Caller, body: Wanted) -> DrillForecast:
+    """Forecast a drill and run its safety checks. Nothing is changed."""
+    scenario = _scenario_of(body, manager.world)
+    assessment = await DrillRepository(manager).assess(scenario.spec, is_lab=body.lab)
+    store = manager.store
+    now = manager.world.clock
+    unforceable = await start_blockers(store, now, forced=True)
+    failed_checks = [*(unforceable or await start_blockers(store, now)), *assessment.refusals]
+    if peers := peers_of(manager):
+        spec = DrillPlanSpec.model_validate(assessment.scenario)
+        peer_checks, peer_obstacles = await peers.check_drill(spec, is_lab=body.lab)
+        failed_checks += [*peer_obstacles, *peer_checks]
+        unforceable += peer_obstacles
+    skipped = check_recovery(manager.world, scenario.spec, observer_of(manager))
+    # `gtm drill plan --probe` sends these headers to the survivors.
+    may_read_headers = bool(body.text) or _may_run_drills(caller)
+    verdict = await asyncio.to_thread(
+        forecast_verdict,
+        assessment.forecast.changes,
+        manager.world,
+        manager.plan,
+        is_current=manager.connected,
+        rejections=skipped + failed_checks,
+        action="drill",
+    )
+    return DrillForecast(
+        scenario=assessment.scenario if may_read_headers else redact_scenario(assessment.scenario),
+        clusters=list(assessment.clusters),
+        forecast=assessment.forecast,
+        verdict=verdict,
+        refusals=skipped + failed_checks,
+        final=skipped + unforceable,
+        left_out=list(scenario.ignored_parts),
+        scope=assessment.scope,
+        not_tested=list(assessment.not_tested),
+        clients=await plan_drill_clients(manager, assessment),
+    )
+
+
+@routes.post("drills", REASON, _TEXT_OR_PLAN, query_parameters=PAGE_PARAMETERS)  # accepted, but ignored
+async def begin(manager: Manager, repository: DrillRepository, body: Wanted, actor: Actor) -> State:
+    """Acquire the lock for a drill. The caller runs the drill and sends heartbeats."""
+    spec = _spec_to_run(manager, body)
+    state = await repository.begin(
+        spec, _redacted(actor), needs_approval=body.approval, plan_name=body.plan, is_lab=body.lab
+    )
+    return with_dates(state, manager.world.calendar, "began_at")
+
+
+@routes.post("drills/start", REASON, _TEXT_OR_PLAN)
+async def start(manager: Manager, local_drills: InProcessDrills, body: Wanted, actor: Actor) -> State:
+    """Run a drill in this process, for clients that cannot stay connected, such as browsers. Approval and
+    faults that need a lab are not supported.
+    """
+    spec = _spec_to_run(manager, body)
+    if body.approval:
+        raise ConfigError(["approval: is not supported here; use `gtm drill run --require-approval`"])
+    state = await local_drills.start(spec, _redacted(actor), body.plan)
+    state = msgspec.structs.replace(state, scenario=redact_scenario(state.scenario))
+    return with_dates(state, manager.world.calendar, "began_at")
+
+
+def _spec_to_run(manager: Manager, drill_request: Wanted) -> DrillPlanSpec:
+    require_reason(drill_request.reason, "a drill")
+    return _scenario_of(drill_request, manager.world).spec
+
+
+@routes.post("drills/{id}/phase", REASON_IF_FORCED)
+async def phase(repository: DrillRepository, id_: str, body: Entering, actor: Actor) -> Entered:
+    """Enter a phase: repeat the safety checks and set its overrides. In the first phase, agents also
+    inject their faults, and the response says what they did.
+    """
+    override_ids = await repository.enter(id_, body.number, _redacted(actor))
+    agent_actions = await repository.wait_for_agents(id_) if body.number == 1 else ()
+    return Entered(overrides=override_ids, done=list(agent_actions))
+
+
+@routes.post("drills/{id}/beat")
+async def beat(repository: DrillRepository, id_: str, body: Beat) -> Answered:
+    """Send a drill heartbeat. If the drill must end, `end` says why."""
+    end_reason = await repository.beat(id_, body.phase, body.events, body.progress)
+    return Answered(end_reason)
+
+
+@routes.post("drills/{id}/recovery")
+async def recover(
+    manager: Manager, id_: str, body: DrillRecoveryRequest, actor: Actor
+) -> DrillRecoveryProgress:
+    """Start a run of the drill's RecoveryPlan unless it has started, and show its progress."""
+    progress = await advance_recovery(manager, id_, body.direction, dataclasses.replace(actor, reason=id_))
+    run = progress.run and run_with_dates(progress.run, manager.world.calendar)
+    return msgspec.structs.replace(progress, run=run)
+
+
+@routes.post("drills/{id}/restore", needs_state=False)
+async def restore(repository: DrillRepository, id_: str, body: DrillRestoreRequest, actor: Actor) -> Removed:
+    """Remove the drill's overrides."""
+    removed = await repository.restore(id_, _redacted(actor), at_once=body.at_once)
+    return Removed(removed)
+
+
+@routes.post("drills/{id}/report")
+async def report(repository: DrillRepository, id_: str, body: Ending, actor: Actor) -> dict[str, bool]:
+    """Store the drill's report and end the drill."""
+    await repository.finish(id_, body.outcome, body.report, actor)
+    return {"kept": True}
+
+
+@routes.post("drills/{id}/abort", needs_state=False)
+async def abort(repository: DrillRepository, id_: str, body: Why, actor: Actor) -> dict[str, bool]:
+    """Abort the drill."""
+    await repository.abort(id_, _redacted(actor))
+    return {"aborting": True}
+
+
+@routes.post("drills/{id}/approve")
+async def approve(repository: DrillRepository, id_: str, body: Why, actor: Actor) -> dict[str, bool]:
+    """Approve a drill that another person started."""
+    await repository.approve(id_, _redacted(actor))
+    return {"approved": True}
+
+
+@routes.post("drills/stop", needs_state=False)
+async def stop(repository: DrillRepository, body: Why, actor: Actor) -> Removed:
+    """Engage the kill switch: end all drills and block new ones."""
+    return Removed(await repository.stop(_redacted(actor)))
+
+
+@routes.delete("drills/stop")
+async def allow(repository: DrillRepository, body: Why, actor: Actor) -> dict[str, bool]:
+    """Release the kill switch, so that drills can run again."""
+    await repository.allow(_redacted(actor))
+    return {"allowed": True}
+
+
+def _redacted(actor: Actor) -> Actor:
     """Every viewer reads a drill's reasons, so they lose the secrets of their URLs before they are stored."""
-    return actor_of(request, redact_urls(reason), forced=forced)
+    return dataclasses.replace(actor, reason=redact_urls(actor.reason))
 
 
 def _may_run_drills(caller: Caller) -> bool:

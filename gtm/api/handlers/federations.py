@@ -8,15 +8,18 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Protocol
 
 import msgspec
-from aiohttp import web
 
-from gtm.api.handlers.changes import actor_of, require_reason
-from gtm.api.http.responses import UpstreamError, json_response, read_body
+from gtm.api.adapter import Routes, require_reason
+from gtm.api.http.responses import UpstreamError
+from gtm.api.schemas.fleet import TrustRow
+from gtm.api.schemas.responses import TrustBundle
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
+from gtm.control.writes.transactions import Actor
 from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey
+from gtm.model.revocations import RevocationPlan
 lazy from gtm.control.writes import revocations
 lazy from gtm.federation.fetch import FetchFailed
 lazy from gtm.federation.status import with_failed_calls
@@ -41,29 +44,27 @@ class Federator(Protocol):
         ...
 
 
-class FederationReads:
-    """The read-only federation handlers. `federator` is None if this process is not a manager."""
+routes = Routes()
 
-    def __init__(self, federator: Federator | None, manager: Manager | None = None) -> None:
-        self._federator = federator
-        self._manager = manager
 
-    async def federations(self, _request: web.Request) -> web.Response:
-        """List the trust domains and the status of their bundles."""
-        statuses = self._federator.bundle_statuses() if self._federator else []
-        if statuses and self._manager:
-            statuses = with_failed_calls(statuses, self._manager.world)
-        return json_response([status.row() for status in statuses])
+@routes.get("federations")
+async def federations(manager: Manager, federator: Federator | None) -> list[TrustRow]:
+    """List the trust domains and the status of their bundles."""
+    statuses = federator.bundle_statuses() if federator else []
+    if statuses:
+        statuses = with_failed_calls(statuses, manager.world)
+    return [msgspec.convert(status.row(), TrustRow) for status in statuses]
 
-    async def bundle(self, request: web.Request) -> web.Response:
-        """Show a trust domain's bundle document, as text."""
-        domain = request.match_info["trust_domain"]
-        bundle = self._federator.bundle(domain) if self._federator else None
-        if bundle is None:
-            raise NotFound(
-                [(f"{domain}: no bundle is known for this trust domain; see `gtm federation show`")]
-            )
-        return json_response({"trust_domain": domain, "bundle": bundle})
+
+@routes.get("bundles/{trust_domain}")
+async def bundle(federator: Federator | None, trust_domain: str) -> TrustBundle:
+    """Show a trust domain's bundle document, as text."""
+    bundle = federator.bundle(trust_domain) if federator else None
+    if bundle is None:
+        raise NotFound(
+            [(f"{trust_domain}: no bundle is known for this trust domain; see `gtm federation show`")]
+        )
+    return TrustBundle(trust_domain, bundle)
 
 
 class RevocationRequest(msgspec.Struct, forbid_unknown_fields=True):
@@ -77,45 +78,34 @@ class RevocationRequest(msgspec.Struct, forbid_unknown_fields=True):
     """Only report what would close."""
 
 
-class FederationChanges:
-    """The handlers that refresh a bundle and revoke access. They need the operator role."""
+@routes.post("revocations")
+async def revoke(manager: Manager, body: RevocationRequest, actor: Actor) -> RevocationPlan:
+    """Close the connections that a cluster or partner has open."""
+    world = manager.world
+    kind, _, name = body.subject.partition("/")
+    if kind.title() not in {"Cluster", "Federation"} or not name:
+        raise ConfigError([f"{body.subject[:100]}: expected Cluster/NAME or Federation/NAME"])
+    if not world.gateways:
+        raise ConfigError(["there are no gateways, so there are no connections to close"])
+    subject = DocumentKey(kind.title(), "", name[:100])
+    plan = revocations.plan_revocation(world, subject)
+    if not body.dry_run:
+        require_reason(body.reason, "revoking access")
+        await revocations.revoke(manager, world, subject, actor)
+    return plan
 
-    def __init__(self, manager: Manager, federator: Federator | None) -> None:
-        self._manager = manager
-        self._federator = federator
 
-    async def revoke(self, request: web.Request) -> web.Response:
-        """Close the connections that a cluster or partner has open."""
-        body, world = await read_body(request, RevocationRequest), self._manager.world
-        actor = actor_of(request, body.reason)
-        kind, _, name = body.subject.partition("/")
-        if kind.title() not in {"Cluster", "Federation"} or not name:
-            raise ConfigError([f"{body.subject[:100]}: expected Cluster/NAME or Federation/NAME"])
-        if not world.gateways:
-            raise ConfigError(["there are no gateways, so there are no connections to close"])
-        subject = DocumentKey(kind.title(), "", name[:100])
-        plan = revocations.plan_revocation(world, subject)
-        if not body.dry_run:
-            require_reason(body.reason, "revoking access")
-            await revocations.revoke(self._manager, world, subject, actor)
-        return json_response(plan)
-
-    async def refresh(self, request: web.Request) -> web.Response:
-        """Fetch a trust bundle now."""
-        actor = actor_of(request, "")
-        name = request.match_info["name"]
-        if self._federator is None or not any(
-            status.federation == name for status in self._federator.bundle_statuses()
-        ):
-            raise NotFound([f"{name}: there is no such Federation in effect; see `gtm federation show`"])
-        details = {"federation": name}
-        await transactions.write_audit_record(
-            self._manager.store, self._manager.world, actor, "refresh-bundle", details
-        )
-        try:
-            status = await self._federator.refresh(name)
-        except FetchFailed as error:
-            raise UpstreamError(str(error)) from error
-        if status is None:
-            raise NotFound([f"{name}: was deleted during the refresh"])
-        return json_response(status.row())
+@routes.post("federations/{name}/refresh")
+async def refresh(manager: Manager, federator: Federator | None, name: str, actor: Actor) -> TrustRow:
+    """Fetch a trust bundle now."""
+    if federator is None or not any(status.federation == name for status in federator.bundle_statuses()):
+        raise NotFound([f"{name}: there is no such Federation in effect; see `gtm federation show`"])
+    details = {"federation": name}
+    await transactions.write_audit_record(manager.store, manager.world, actor, "refresh-bundle", details)
+    try:
+        status = await federator.refresh(name)
+    except FetchFailed as error:
+        raise UpstreamError(str(error)) from error
+    if status is None:
+        raise NotFound([f"{name}: was deleted during the refresh"])
+    return msgspec.convert(status.row(), TrustRow)

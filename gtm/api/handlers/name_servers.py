@@ -3,9 +3,7 @@
 
 from typing import Protocol, runtime_checkable
 
-from aiohttp import web
-
-from gtm.api.http.responses import json_response
+from gtm.api.adapter import Routes
 from gtm.control.manager_protocol import Manager, wait_for_state
 from gtm.model.name_servers import NameServerCheck
 
@@ -17,15 +15,14 @@ class _HasIndependentPeers(Protocol):
     async def check_name_servers(self, override_id: str) -> list[NameServerCheck]: ...
 
 
-class NameServerReads:
-    def __init__(self, manager: Manager) -> None:
-        self._manager = manager
+routes = Routes()
 
-    async def name_servers(self, request: web.Request) -> web.Response:
-        """Ask the other name servers of `gtm up` for a drained site. In a fleet, the list is empty."""
-        manager, override_id = self._manager, request.match_info["override"]
-        if not isinstance(manager, _HasIndependentPeers):
-            return json_response([])
-        if override_id not in manager.world.overrides:
-            await wait_for_state(manager, lambda world: override_id in world.overrides, _NEW_OVERRIDE_S)
-        return json_response(await manager.check_name_servers(override_id))
+
+@routes.get("overrides/{override}/name-servers")
+async def name_servers(manager: Manager, override: str) -> list[NameServerCheck]:
+    """Ask the other name servers of `gtm up` for a drained site. In a fleet, the list is empty."""
+    if not isinstance(manager, _HasIndependentPeers):
+        return []
+    if override not in manager.world.overrides:
+        await wait_for_state(manager, lambda world: override in world.overrides, _NEW_OVERRIDE_S)
+    return await manager.check_name_servers(override)

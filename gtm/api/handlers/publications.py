@@ -9,13 +9,14 @@ from collections.abc import Sequence
 from typing import Protocol
 
 import msgspec
-from aiohttp import web
 
-from gtm.api.handlers.changes import DryRunRequest, actor_of
-from gtm.api.http.responses import UpstreamError, json_response, read_body
+from gtm.api.adapter import Routes
+from gtm.api.handlers.changes import DryRunRequest
+from gtm.api.http.responses import UpstreamError
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
+from gtm.control.writes.transactions import Actor
 from gtm.dns.publish.report import Proposal
 from gtm.model.errors import ConfigError, GtmError
 from gtm.model.ids import ErrorText
@@ -24,7 +25,7 @@ from gtm.model.ids import ErrorText
 class RunDnsPublication(Protocol):
     """One publication, bound to its target and its current input."""
 
-    async def __call__(self, *, dry_run: bool, force: bool) -> object:
+    async def __call__(self, *, dry_run: bool, force: bool) -> Proposal:
         """Publish, or only plan with `dry_run`, and return the changes. Raises GtmError on failure."""
         ...
 
@@ -75,45 +76,34 @@ class PublishOnce(DryRunRequest):
     """Body of `POST publications/{name}`."""
 
 
-class PublicationReads:
-    """The read-only publication handler. `publisher` is None if this process is not a manager."""
-
-    def __init__(self, publisher: Publisher | None) -> None:
-        self._publisher = publisher
-
-    async def publications(self, _request: web.Request) -> web.Response:
-        """List the DNS publications."""
-        return json_response(self._publisher.views() if self._publisher else [])
+routes = Routes()
 
 
-class PublicationChanges:
-    """The handler that publishes on demand."""
+@routes.get("publications")
+async def publications(publisher: Publisher | None) -> list[PublicationView]:
+    """List the DNS publications."""
+    return list(publisher.views()) if publisher else []
 
-    def __init__(self, manager: Manager, publisher: Publisher | None) -> None:
-        self._manager = manager
-        self._publisher = publisher
 
-    async def publish(self, request: web.Request) -> web.Response:
-        """Publish now. With `dry_run`, only report the changes."""
-        body = await read_body(request, PublishOnce)
-        name = request.match_info["name"]
-        actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
-        if self._publisher is None:
-            raise NotFound([f"{self._manager.name} publishes nothing; ask a manager"])
-        publish_once = self._publisher.publish_function(name)
-        if publish_once is None:
-            raise NotFound([f"{name}: there is no such DnsPublication; see `gtm get DnsPublication`"])
-        if actor is not None and body.force:
-            details = {"publication": name}
-            await transactions.write_audit_record(
-                self._manager.store, self._manager.world, actor, "publish", details
-            )
-        try:
-            result = await publish_once(dry_run=body.dry_run, force=body.force)
-        except ConfigError:
-            raise
-        except GtmError as error:
-            raise UpstreamError(str(error)) from error
-        if not body.dry_run:
-            self._publisher.reconcile_now(name)
-        return json_response(result)
+@routes.post("publications/{name}")
+async def publish(
+    manager: Manager, publisher: Publisher | None, name: str, body: PublishOnce, actor: Actor | None
+) -> Proposal:
+    """Publish now. With `dry_run`, only report the changes."""
+    if publisher is None:
+        raise NotFound([f"{manager.name} publishes nothing; ask a manager"])
+    publish_once = publisher.publish_function(name)
+    if publish_once is None:
+        raise NotFound([f"{name}: there is no such DnsPublication; see `gtm get DnsPublication`"])
+    if actor is not None and body.force:
+        details = {"publication": name}
+        await transactions.write_audit_record(manager.store, manager.world, actor, "publish", details)
+    try:
+        result = await publish_once(dry_run=body.dry_run, force=body.force)
+    except ConfigError:
+        raise
+    except GtmError as error:
+        raise UpstreamError(str(error)) from error
+    if not body.dry_run:
+        publisher.reconcile_now(name)
+    return result

@@ -5,12 +5,9 @@ import asyncio
 from contextlib import suppress
 from dataclasses import replace
 
-from aiohttp import web
 from msgspec import structs
 
-from gtm.api.auth.middleware import caller_of
-from gtm.api.handlers.changes import actor_of, service_in_path
-from gtm.api.http.responses import json_response
+from gtm.api.adapter import Routes, service_in_path
 from gtm.api.roles import Caller, Role, namespace_error
 from gtm.control.hook_orders import HookOrders
 from gtm.control.manager_protocol import Manager, plan_cache_of
@@ -19,80 +16,81 @@ from gtm.control.views.readiness import observer_of
 from gtm.control.writes.readiness import refresh_checks
 from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import ServiceKey
-from gtm.model.readiness import CheckStatus, PlanReadiness, ReadinessRecord
+from gtm.model.readiness import CheckStatus, PlanReadiness, ReadinessRecord, RecoveryStatus, RefreshedChecks
 from gtm.model.world import World
 from gtm.recovery.plans.readiness.roles import last_checks
 from gtm.recovery.plans.readiness.schedule import awaited_checks
 from gtm.recovery.plans.readiness.sites import recovery_status
 from gtm.recovery.plans.readiness.standbys import unfinished_run
 
+routes = Routes()
 
-class RecoveryReads:
-    def __init__(self, manager: Manager) -> None:
-        self._manager = manager
 
-    async def status(self, _request: web.Request) -> web.Response:
-        """Show whether each site can be lost, and whether each recovery plan is ready.
+@routes.get("recovery")
+async def status(manager: Manager, caller: Caller) -> RecoveryStatus:
+    """Show whether each site can be lost, and whether each recovery plan is ready.
 
-        Only the operators of a plan's namespace get the reasons that its checks printed.
-        """
-        manager = self._manager
-        etcd = await etcd_members_of(manager)
-        checks = outage_checks_of(manager)
-        failing = [name for name, result in checks.clusters.items() if not result.passed] if checks else []
-        observer = replace(observer_of(manager), failing_clusters=frozenset(failing))
-        world = manager.world
-        report = await asyncio.to_thread(
-            recovery_status, world, manager.plan, observer, etcd, plan_cache_of(manager)
-        )
-        plans = await asyncio.gather(
-            *(self._detailed(world, plan, caller_of(_request)) for plan in report.plans)
-        )
-        return json_response(structs.replace(report, plans=tuple(plans), revision=world.position.revision))
+    Only the operators of a plan's namespace get the reasons that its checks printed.
+    """
+    etcd = await etcd_members_of(manager)
+    checks = outage_checks_of(manager)
+    failing = [name for name, result in checks.clusters.items() if not result.passed] if checks else []
+    observer = replace(observer_of(manager), failing_clusters=frozenset(failing))
+    world = manager.world
+    report = await asyncio.to_thread(
+        recovery_status, world, manager.plan, observer, etcd, plan_cache_of(manager)
+    )
+    plans = await asyncio.gather(*(_detailed(manager, world, plan, caller) for plan in report.plans))
+    return structs.replace(report, plans=tuple(plans), revision=world.position.revision)
 
-    async def refresh(self, request: web.Request) -> web.Response:
-        """Run a RecoveryPlan's checks now. Each starts at most once in 5 s, however often callers ask."""
-        actor_of(request, "", services=[service_in_path(request)])
-        key = ServiceKey(request.match_info["namespace"], request.match_info["name"])
-        return json_response(await refresh_checks(self._manager, key))
 
-    async def _detailed(self, world: World, readiness: PlanReadiness, caller: Caller) -> PlanReadiness:
-        key, checks = ServiceKey.parse(readiness.plan), readiness.checks
-        may_read = caller.role.includes(Role.OPERATOR) and not namespace_error(caller, [readiness.plan])
-        if self._manager.connected:
-            with suppress(StoreUnavailable):
-                if may_read:
-                    checks = tuple([await self._with_reasons(world, key, check) for check in checks])
-                if stopped := await self._stopped_check(world, key):
-                    checks = (*checks, stopped if may_read else structs.replace(stopped, reasons=()))
-        record = world.readiness.get(key, ReadinessRecord())
-        awaited = awaited_checks(world, world.recovery_plans()[key], record)
-        return structs.replace(readiness, checks=checks, awaited_checks=awaited)
+@routes.post("recovery/{namespace}/{name}/refresh", scope=service_in_path)
+async def refresh(manager: Manager, key: ServiceKey) -> RefreshedChecks:
+    """Run a RecoveryPlan's checks now. Each starts at most once in 5 s, however often callers ask."""
+    return await refresh_checks(manager, key)
 
-    async def _stopped_check(self, world: World, key: ServiceKey) -> CheckStatus | None:
-        """No periodic check runs while a run is stopped, so show the check that stopped it."""
-        run = unfinished_run(world, key)
-        step = run.current_step if run else None
-        if step is None or (step.action, step.state) != ("check", "failed") or not step.order_id:
-            return None
-        orders = HookOrders(self._manager.store, self._manager.signer)
-        if (result := await orders.result(step.cluster, step.order_id)) is None:
-            return None
-        return CheckStatus(
-            service=step.services[0],
-            cluster=step.cluster,
-            hook=step.hook,
-            passed=False,
-            role=result.database_role,
-            checked_ago_s=round(max(0.0, world.clock - (step.started_at or world.clock)), 1),
-            has_reasons=bool(result.printed_reasons),
-            reasons=result.printed_reasons,
-        )
 
-    async def _with_reasons(self, world: World, key: ServiceKey, check: CheckStatus) -> CheckStatus:
-        orders = HookOrders(self._manager.store, self._manager.signer)
-        for last in last_checks(world, world.recovery_plans()[key], ServiceKey.parse(check.service).name):
-            if last and last.has_reasons and last.order.cluster == check.cluster:
-                result = await orders.result(check.cluster, last.order.id)
-                return structs.replace(check, reasons=result.printed_reasons if result else ())
-        return check
+async def _detailed(
+    manager: Manager, world: World, readiness: PlanReadiness, caller: Caller
+) -> PlanReadiness:
+    key, checks = ServiceKey.parse(readiness.plan), readiness.checks
+    may_read = caller.role.includes(Role.OPERATOR) and not namespace_error(caller, [readiness.plan])
+    if manager.connected:
+        with suppress(StoreUnavailable):
+            if may_read:
+                checks = tuple([await _with_reasons(manager, world, key, check) for check in checks])
+            if stopped := await _stopped_check(manager, world, key):
+                checks = (*checks, stopped if may_read else structs.replace(stopped, reasons=()))
+    record = world.readiness.get(key, ReadinessRecord())
+    awaited = awaited_checks(world, world.recovery_plans()[key], record)
+    return structs.replace(readiness, checks=checks, awaited_checks=awaited)
+
+
+async def _stopped_check(manager: Manager, world: World, key: ServiceKey) -> CheckStatus | None:
+    """No periodic check runs while a run is stopped, so show the check that stopped it."""
+    run = unfinished_run(world, key)
+    step = run.current_step if run else None
+    if step is None or (step.action, step.state) != ("check", "failed") or not step.order_id:
+        return None
+    orders = HookOrders(manager.store, manager.signer)
+    if (result := await orders.result(step.cluster, step.order_id)) is None:
+        return None
+    return CheckStatus(
+        service=step.services[0],
+        cluster=step.cluster,
+        hook=step.hook,
+        passed=False,
+        role=result.database_role,
+        checked_ago_s=round(max(0.0, world.clock - (step.started_at or world.clock)), 1),
+        has_reasons=bool(result.printed_reasons),
+        reasons=result.printed_reasons,
+    )
+
+
+async def _with_reasons(manager: Manager, world: World, key: ServiceKey, check: CheckStatus) -> CheckStatus:
+    orders = HookOrders(manager.store, manager.signer)
+    for last in last_checks(world, world.recovery_plans()[key], ServiceKey.parse(check.service).name):
+        if last and last.has_reasons and last.order.cluster == check.cluster:
+            result = await orders.result(check.cluster, last.order.id)
+            return structs.replace(check, reasons=result.printed_reasons if result else ())
+    return check

@@ -4,20 +4,22 @@
 from typing import Annotated
 
 import msgspec
-from aiohttp import web
 from msgspec.structs import replace
 
-from gtm.api.handlers.changes import ReasonedRequest, actor_of, service_in_path
-from gtm.api.http.pagination import paginate
-from gtm.api.http.responses import json_response, read_body
+from gtm.api.adapter import Routes, service_in_path
+from gtm.api.handlers.changes import ReasonedRequest
+from gtm.api.http.pagination import Page, Pager
+from gtm.api.http.route import REASON_IF_FORCED
 from gtm.control.errors import sanitize_input
 from gtm.control.manager_protocol import Manager
 from gtm.control.rollouts.repository import RolloutRepository
-from gtm.control.views.rollouts import rollout_rows
+from gtm.control.views.rollouts import RolloutRow, rollout_rows
+from gtm.control.writes.transactions import Actor
 from gtm.model.errors import ConfigError
-from gtm.model.ids import OneBasedIndex
+from gtm.model.ids import OneBasedIndex, ServiceKey
 
 MAX_TRIGGER_LENGTH = 253
+_ROLLOUT = "rollouts/{namespace}/{name}"
 
 
 class RolloutStart(ReasonedRequest):
@@ -45,60 +47,55 @@ class RolloutPromotion(RolloutCommand):
     """With `wave`, reject the promotion unless the run is at this step, counted from 1."""
 
 
-class RolloutHandlers:
-    """Handlers that show and control rollouts."""
+routes = Routes()
 
-    def __init__(self, manager: Manager) -> None:
-        self._manager = manager
 
-    async def rollouts(self, request: web.Request) -> web.Response:
-        """List the rollouts, each with its latest run."""
-        rows, status, headers = paginate(request, rollout_rows(self._manager.world), lambda row: row.name)
-        stale = not self._manager.connected
-        return json_response([replace(row, stale=stale) for row in rows], status, headers)
+@routes.get("rollouts")
+async def rollouts(manager: Manager, pager: Pager) -> Page[list[RolloutRow]]:
+    """List the rollouts, each with its latest run."""
+    page = pager.page(rollout_rows(manager.world), lambda row: row.name)
+    stale = not manager.connected
+    return Page([replace(row, stale=stale) for row in page.body], page.headers)
 
-    async def rollout(self, request: web.Request) -> web.Response:
-        """Show one rollout, with the events of its latest run."""
-        return json_response(await self._repository(request).show())
 
-    async def start(self, request: web.Request) -> web.Response:
-        """Start a rollout, unless a drill, the override lock or a safety check prevents it."""
-        body = await read_body(request, RolloutStart)
-        actor = actor_of(request, body.reason, forced=body.force, services=[service_in_path(request)])
-        if not body.trigger.isprintable():
-            raise ConfigError([f"trigger: {sanitize_input(body.trigger)} contains a control character"])
-        return json_response(await self._repository(request).start(actor, body.trigger))
+@routes.get(_ROLLOUT)
+async def rollout(manager: Manager, key: ServiceKey) -> RolloutRow:
+    """Show one rollout, with the events of its latest run."""
+    return await RolloutRepository(manager, *key).show()
 
-    async def pause(self, request: web.Request) -> web.Response:
-        """Keep a rollout's current traffic split. A failed check still rolls it back."""
-        body = await read_body(request, RolloutCommand)
-        actor = actor_of(request, body.reason, services=[service_in_path(request)])
-        return json_response(await self._repository(request).pause(actor, body.run_id))
 
-    async def resume(self, request: web.Request) -> web.Response:
-        """Continue a rollout that an operator paused."""
-        body = await read_body(request, RolloutCommand)
-        actor = actor_of(request, body.reason, forced=body.force, services=[service_in_path(request)])
-        return json_response(await self._repository(request).resume(actor, body.run_id))
+@routes.post(f"{_ROLLOUT}/start", REASON_IF_FORCED, scope=service_in_path)
+async def start(manager: Manager, key: ServiceKey, body: RolloutStart, actor: Actor) -> RolloutRow:
+    """Start a rollout, unless a drill, the override lock or a safety check prevents it."""
+    if not body.trigger.isprintable():
+        raise ConfigError([f"trigger: {sanitize_input(body.trigger)} contains a control character"])
+    return await RolloutRepository(manager, *key).start(actor, body.trigger)
 
-    async def promote(self, request: web.Request) -> web.Response:
-        """Approve the step of a rollout that another person started. With `force`, skip a step."""
-        body = await read_body(request, RolloutPromotion)
-        actor = actor_of(request, body.reason, forced=body.force, services=[service_in_path(request)])
-        if bool(body.wave) != bool(body.step):
-            raise ConfigError(["wave: give both wave and step, or neither"])
-        wave_and_step = (body.wave, body.step) if body.step else None
-        return json_response(
-            await self._repository(request).promote(
-                actor, body.run_id, skip_remaining_steps=body.full, wave_and_step=wave_and_step
-            )
-        )
 
-    async def abort(self, request: web.Request) -> web.Response:
-        """Return all traffic to the old version. No lock or safety check applies."""
-        body = await read_body(request, RolloutCommand)
-        actor = actor_of(request, body.reason, services=[service_in_path(request)])
-        return json_response(await self._repository(request).abort(actor, body.run_id))
+@routes.post(f"{_ROLLOUT}/pause", needs_state=False, ignores_force=True, scope=service_in_path)
+async def pause(manager: Manager, key: ServiceKey, body: RolloutCommand, actor: Actor) -> RolloutRow:
+    """Keep a rollout's current traffic split. A failed check still rolls it back."""
+    return await RolloutRepository(manager, *key).pause(actor, body.run_id)
 
-    def _repository(self, request: web.Request) -> RolloutRepository:
-        return RolloutRepository(self._manager, request.match_info["namespace"], request.match_info["name"])
+
+@routes.post(f"{_ROLLOUT}/resume", REASON_IF_FORCED, scope=service_in_path)
+async def resume(manager: Manager, key: ServiceKey, body: RolloutCommand, actor: Actor) -> RolloutRow:
+    """Continue a rollout that an operator paused."""
+    return await RolloutRepository(manager, *key).resume(actor, body.run_id)
+
+
+@routes.post(f"{_ROLLOUT}/promote", REASON_IF_FORCED, scope=service_in_path)
+async def promote(manager: Manager, key: ServiceKey, body: RolloutPromotion, actor: Actor) -> RolloutRow:
+    """Approve the step of a rollout that another person started. With `force`, skip a step."""
+    if bool(body.wave) != bool(body.step):
+        raise ConfigError(["wave: give both wave and step, or neither"])
+    wave_and_step = (body.wave, body.step) if body.step else None
+    return await RolloutRepository(manager, *key).promote(
+        actor, body.run_id, skip_remaining_steps=body.full, wave_and_step=wave_and_step
+    )
+
+
+@routes.post(f"{_ROLLOUT}/abort", needs_state=False, ignores_force=True, scope=service_in_path)
+async def abort(manager: Manager, key: ServiceKey, body: RolloutCommand, actor: Actor) -> RolloutRow:
+    """Return all traffic to the old version. No lock or safety check applies."""
+    return await RolloutRepository(manager, *key).abort(actor, body.run_id)

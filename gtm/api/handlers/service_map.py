@@ -7,13 +7,12 @@ from ipaddress import ip_address
 from pathlib import Path
 
 import msgspec
-from aiohttp import web
 
-from gtm.api.http.responses import json_response
+from gtm.api.adapter import Routes
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.manager_protocol import Manager
 from gtm.control.views.client_answer import ClientAnswer, ServesAnswers, client_answer
-from gtm.control.views.service_map import service_map
+from gtm.control.views.service_map import ServiceMap, service_map
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.geo.maxmind import look_up_geoip_place
 from gtm.dns.geo.ranges import IPAddress
@@ -22,33 +21,30 @@ from gtm.model.ids import ServiceKey
 from gtm.model.plan import RoutingPlan
 from gtm.model.world import World
 
-
-class ServiceMapReads:
-    """Handlers that every authenticated caller can use."""
-
-    def __init__(self, manager: Manager) -> None:
-        self._manager = manager
-
-    async def map(self, request: web.Request) -> web.Response:
-        """Show a service's sites and client localities, with their coordinates and the planned split."""
-        world, plan = self._manager.world, self._manager.plan
-        return json_response(await asyncio.to_thread(service_map, world, plan, _known_service(request, plan)))
-
-    async def answer(self, request: web.Request) -> web.Response:
-        """Show the client locality of an address, and the DNS answer that it gets for a service."""
-        manager = self._manager
-        world, plan = manager.world, manager.plan
-        key = _known_service(request, plan)
-        client = _parse_address(request.query.get("address", ""))
-        served = manager.answer_table() if isinstance(manager, ServesAnswers) else None
-        return json_response(await asyncio.to_thread(_look_up, world, plan, key, client, served))
+routes = Routes()
 
 
-def _known_service(request: web.Request, plan: RoutingPlan) -> ServiceKey:
-    key = ServiceKey(request.match_info["namespace"], request.match_info["name"])
+@routes.get("services/{namespace}/{name}/map")
+async def show_map(manager: Manager, key: ServiceKey) -> ServiceMap:
+    """Show a service's sites and client localities, with their coordinates and the planned split."""
+    world, plan = manager.world, manager.plan
+    _require_service(key, plan)
+    return await asyncio.to_thread(service_map, world, plan, key)
+
+
+@routes.get("services/{namespace}/{name}/answer")
+async def show_answer(manager: Manager, key: ServiceKey, *, address: str = "") -> ClientAnswer:
+    """Show the client locality of an address, and the DNS answer that it gets for a service."""
+    world, plan = manager.world, manager.plan
+    _require_service(key, plan)
+    client = _parse_address(address)
+    served = manager.answer_table() if isinstance(manager, ServesAnswers) else None
+    return await asyncio.to_thread(_look_up, world, plan, key, client, served)
+
+
+def _require_service(key: ServiceKey, plan: RoutingPlan) -> None:
     if str(key) not in plan.services:
         raise NotFound([f"{sanitize_input(str(key))}: there is no such service; see `gtm services`"])
-    return key
 
 
 def _parse_address(text: str) -> IPAddress:

@@ -6,25 +6,21 @@ combined change, so moving between two clusters never passes through a state wit
 """
 
 import msgspec
-from aiohttp import web
 
-from gtm.api.auth.middleware import caller_of
+from gtm.api.adapter import Routes, require_reason
 from gtm.api.handlers._forwarding import write_and_forward
-from gtm.api.handlers.changes import (
-    DryRunRequest,
-    actor_of,
-    check_drain_ramp,
-    dry_run_overrides,
-    require_reason,
-)
-from gtm.api.http.responses import json_response, read_body
+from gtm.api.handlers.changes import DryRunRequest, check_drain_ramp, dry_run_overrides
+from gtm.api.http.route import REASON, REASON_IF_FORCED, REASON_UNLESS_DRY_RUN
+from gtm.api.roles import Caller
+from gtm.api.schemas.forecasts import Foreseen
+from gtm.api.schemas.responses import Locked, Switched
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.peer_protocol import peers_of
 from gtm.control.writes import transactions
-from gtm.control.writes.failback import fail_back
+from gtm.control.writes.failback import FailbackResult, fail_back
 from gtm.control.writes.override_switch import switch_overrides, wait_for_latest_overrides
-from gtm.control.writes.transactions import new_override_id
+from gtm.control.writes.transactions import Actor, new_override_id
 from gtm.model.errors import ConfigError
 from gtm.model.forwarded_changes import OverrideSelector
 from gtm.model.ids import ClusterName, FractionOfOne, ServiceName
@@ -67,75 +63,68 @@ class Lock(msgspec.Struct, forbid_unknown_fields=True):
     """The reason. It is shown to anyone whom the lock blocks."""
 
 
-class Switches:
-    """Handlers for switchovers, failbacks and the override lock."""
+routes = Routes()
 
-    def __init__(self, manager: Manager) -> None:
-        self._manager = manager
 
-    async def switch(self, request: web.Request) -> web.Response:
-        """Switch clusters on and off in one transaction. With `dry_run`, only forecast the effect."""
-        body = await read_body(request, Switch)
-        actor = None if body.dry_run else actor_of(request, body.reason, forced=body.force)
-        if peers_of(self._manager):
-            await wait_for_latest_overrides(self._manager)
-        world = self._manager.world
-        _validate_cluster_switchover(body, world)
-        selectors = [
-            OverrideSelector(name, _OFF_ACTIONS, ("",) if body.cluster_wide else ()) for name in body.on
-        ]
-        removed_ids = [
-            name
-            for name, override in sorted(world.overrides.items())
-            if any(selector.matches(override) for selector in selectors)
-        ]
-        owner = caller_of(request).name
-        drains = [_drain_override(cluster, body, owner, world.clock) for cluster in body.off]
-        if actor is None:
-            return await dry_run_overrides(self._manager, removed_ids, drains, selectors)
-        added = {new_override_id(drain): drain for drain in drains}
-        write = switch_overrides(self._manager.store, world, removed_ids, added, actor, "switch")
-        peers = await write_and_forward(self._manager, write, actor, added, selectors=selectors)
-        return json_response({"set": [*added], "removed": removed_ids, **peers})
+@routes.post("overrides/switch", REASON_UNLESS_DRY_RUN, REASON_IF_FORCED)
+async def switch(manager: Manager, caller: Caller, body: Switch, actor: Actor | None) -> Switched | Foreseen:
+    """Switch clusters on and off in one transaction. With `dry_run`, only forecast the effect."""
+    if peers_of(manager):
+        await wait_for_latest_overrides(manager)
+    world = manager.world
+    _validate_cluster_switchover(body, world)
+    selectors = [OverrideSelector(name, _OFF_ACTIONS, ("",) if body.cluster_wide else ()) for name in body.on]
+    removed_ids = [
+        name
+        for name, override in sorted(world.overrides.items())
+        if any(selector.matches(override) for selector in selectors)
+    ]
+    drains = [_drain_override(cluster, body, caller.name, world.clock) for cluster in body.off]
+    if actor is None:
+        return await dry_run_overrides(manager, removed_ids, drains, selectors)
+    added = {new_override_id(drain): drain for drain in drains}
+    write = switch_overrides(manager.store, world, removed_ids, added, actor, "switch")
+    peers = await write_and_forward(manager, write, actor, added, selectors=selectors)
+    return Switched(set=[*added], removed=removed_ids, peers=peers)
 
-    async def failback(self, request: web.Request) -> web.Response:
-        """End the wait for failback of healthy clusters. With `dry_run`, only report the effect."""
-        body = await read_body(request, FailbackRequest)
-        actor = (
-            None
-            if body.dry_run
-            else actor_of(request, body.reason, forced=body.force, services=body.services)
-        )
-        if not body.services:
-            raise ConfigError(["services: name at least one service"])
-        result = await fail_back(self._manager, body.services, body.cluster, actor)
-        if peers := peers_of(self._manager):
-            result.peers = await peers.fail_back(actor, body.services, body.cluster)
-        return json_response(result)
 
-    async def lock(self, request: web.Request) -> web.Response:
-        """Lock overrides against changes. Running drills can still remove their own."""
-        body = await read_body(request, Lock)
-        actor = actor_of(request, body.reason)
-        require_reason(body.reason)
-        store = self._manager.store
-        text = f"by {actor.name}: {body.reason}"
-        await transactions.require_unlocked(store, actor)
-        put = Put(keys.OVERRIDES_LOCK, text.encode())
-        await transactions.commit(store, self._manager.world, [Compare(put.key, 0)], [put], actor, "lock", {})
-        return json_response({"locked": text})
+def _failback_services(body: FailbackRequest) -> list[ServiceName]:
+    return body.services
 
-    async def unlock(self, request: web.Request) -> web.Response:
-        """Unlock overrides."""
-        body = await read_body(request, Lock)
-        actor = actor_of(request, body.reason)
-        require_reason(body.reason)
-        store = self._manager.store
-        if not await transactions.overrides_lock_text(store):
-            raise NotFound(["overrides aren't locked"])
-        delete = Delete(keys.OVERRIDES_LOCK)
-        await transactions.commit(store, self._manager.world, [], [delete], actor, "unlock", {})
-        return json_response({"locked": ""})
+
+@routes.post("failback", REASON_IF_FORCED, scope=_failback_services)
+async def failback(manager: Manager, body: FailbackRequest, actor: Actor | None) -> FailbackResult:
+    """End the wait for failback of healthy clusters. With `dry_run`, only report the effect."""
+    if not body.services:
+        raise ConfigError(["services: name at least one service"])
+    result = await fail_back(manager, body.services, body.cluster, actor)
+    if peers := peers_of(manager):
+        result.peers = await peers.fail_back(actor, body.services, body.cluster)
+    return result
+
+
+@routes.post("overrides/lock", REASON)
+async def lock(manager: Manager, body: Lock, actor: Actor) -> Locked:
+    """Lock overrides against changes. Running drills can still remove their own."""
+    require_reason(body.reason)
+    store = manager.store
+    text = f"by {actor.name}: {body.reason}"
+    await transactions.require_unlocked(store, actor)
+    put = Put(keys.OVERRIDES_LOCK, text.encode())
+    await transactions.commit(store, manager.world, [Compare(put.key, 0)], [put], actor, "lock", {})
+    return Locked(text)
+
+
+@routes.delete("overrides/lock", REASON)
+async def unlock(manager: Manager, body: Lock, actor: Actor) -> Locked:
+    """Unlock overrides."""
+    require_reason(body.reason)
+    store = manager.store
+    if not await transactions.overrides_lock_text(store):
+        raise NotFound(["overrides aren't locked"])
+    delete = Delete(keys.OVERRIDES_LOCK)
+    await transactions.commit(store, manager.world, [], [delete], actor, "unlock", {})
+    return Locked("")
 
 
 def _drain_override(cluster: str, body: Switch, owner: str, plan_time: float) -> Override:

@@ -10,6 +10,7 @@ import hashlib
 import re
 from collections.abc import Awaitable, Callable
 
+import msgspec
 from aiohttp import ETag, web
 
 from gtm.api.http.responses import Handler
@@ -79,14 +80,11 @@ def etag_of(body: bytes) -> str:
     return hashlib.blake2b(body, digest_size=12).hexdigest()
 
 
-async def require_if_match(request: web.Request, get_current: Callable[[], Awaitable[web.Response]]) -> None:
-    """Raise StaleWrite unless `If-Match` matches the response of `get_current`, the GET handler for this
-    path.
-    """
+async def require_if_match(request: web.Request, get_current: Callable[[], Awaitable[object]]) -> None:
+    """Raise StaleWrite unless `If-Match` matches the GET response's body, which `get_current` returns."""
     if request.if_match is None:
         return
-    body = (await get_current()).body
-    if not isinstance(body, bytes) or not _etag_matches(request.if_match, etag_of(body)):
+    if not _etag_matches(request.if_match, etag_of(msgspec.json.encode(await get_current()))):
         raise StaleWrite
 
 

@@ -12,15 +12,19 @@ from contextlib import suppress
 from aiohttp import web
 
 from gtm.api.bulk import PERCENT
-from gtm.api.http.responses import error_middleware
+from gtm.api.http.responses import error_middleware, json_response
 
 
 async def with_progress(
-    request: web.Request, run_change: Callable[[Callable[[float], None]], Awaitable[web.Response]]
+    request: web.Request, run_change: Callable[[Callable[[float], None]], Awaitable[object]]
 ) -> web.StreamResponse:
     """Run `run_change` to its end, whether or not the client keeps reading."""
     fractions: asyncio.Queue[float | None] = asyncio.Queue()
-    task = asyncio.ensure_future(error_middleware(request, lambda _request: run_change(fractions.put_nowait)))
+
+    async def respond(_request: web.Request) -> web.Response:
+        return json_response(await run_change(fractions.put_nowait))
+
+    task = asyncio.ensure_future(error_middleware(request, respond))
     task.add_done_callback(lambda _task: fractions.put_nowait(None))
     stream = web.StreamResponse(headers={"Content-Type": "application/json"})
     sent_percent = 0

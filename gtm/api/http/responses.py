@@ -50,6 +50,15 @@ class UpstreamError(Exception):
     """A request to an external server failed. The message says why."""
 
 
+class Unavailable(Exception):
+    """The request cannot be served now, and has changed nothing."""
+
+    def __init__(self, messages: Iterable[str], error_code: str = "unavailable") -> None:
+        self.messages = list(messages)
+        self.error_code = error_code
+        super().__init__("; ".join(self.messages))
+
+
 def json_response(value: object, status: int = 200, headers: Mapping[str, str] | None = None) -> web.Response:
     body = msgspec.json.encode(value)
     return web.Response(body=body, status=status, headers=headers, content_type="application/json")
@@ -82,13 +91,11 @@ async def read_body[RequestBodyT: msgspec.Struct](
         raise ConfigError([f"{request.method} {request.path}: body: is nested too deeply"]) from error
 
 
-def query_choice(request: web.Request, parameter_name: str, choices: Iterable[str]) -> str:
-    """Return the value in `choices` that the query parameter matches, ignoring case, or "" if it is
-    absent.
+def query_choice(parameter_name: str, text: str, choices: Iterable[str]) -> str:
+    """Return the value in `choices` that a query parameter's `text` matches, ignoring case, or "".
 
     Raises ConfigError for any other value, because an empty result would hide the typo.
     """
-    text = request.query.get(parameter_name, "")
     by_name = {choice.lower(): choice for choice in choices}
     if text and text.lower() not in by_name:
         raise ConfigError(
@@ -136,13 +143,20 @@ async def error_middleware(request: web.Request, handler: Handler) -> web.Stream
         return error_response(415, "media-type", [str(error)])
     except UpstreamError as error:
         return error_response(502, "other-side", [str(error)])
-    except StoreUnavailable as error:
-        text = f"{error}. The change may or may not have been made; check `gtm status` once etcd is reachable"
-        is_certain = isinstance(error, NotSaved) or request.method == "GET"
-        return error_response(503, "unavailable", [str(error) if is_certain else text])
+    except (Unavailable, StoreUnavailable) as error:
+        return _unavailable_error(request, error)
     except Exception:
         _log.exception("request_failed", method=request.method, path=request.path)
         return error_response(500, "internal", ["internal error; see the manager's log"])
+
+
+def _unavailable_error(request: web.Request, error: Unavailable | StoreUnavailable) -> web.Response:
+    """Return a 503 response, which says so if a change may have been made."""
+    if isinstance(error, Unavailable):
+        return error_response(503, error.error_code, error.messages)
+    text = f"{error}. The change may or may not have been made; check `gtm status` once etcd is reachable"
+    is_certain = isinstance(error, NotSaved) or request.method == "GET"
+    return error_response(503, "unavailable", [str(error) if is_certain else text])
 
 
 def _access_error(request: web.Request, error: Unauthenticated | Forbidden | RateLimited) -> web.Response:

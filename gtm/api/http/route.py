@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The declaration of one API route, and its registration with aiohttp. `gtm.api.routes` has the table."""
+"""The declaration of one API route. `gtm.api.adapter` derives it from a function, and serves it."""
 
-from collections.abc import Awaitable, Callable, Iterable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping
 from dataclasses import KW_ONLY, dataclass
 from functools import partial
 from typing import Literal
@@ -10,27 +10,43 @@ import msgspec
 from aiohttp import web
 
 from gtm.api.roles import Role
+from gtm.model.ids import ServiceName
 
 PREFIX = "/api/v1/"
 MAX_BODY_BYTES = 8 << 20
 MAX_MANIFEST_BYTES = 64 << 20
+
+type Method = Literal["GET", "POST", "DELETE"]
+type JsonSchema = Mapping[str, object]
+type Scope = Callable[..., Collection[ServiceName]]
+"""Returns the only services that a request can affect. It gets its arguments as a handler does."""
+
+REASON: JsonSchema = {"properties": {"reason": {"pattern": r"\S"}}, "required": ["reason"]}
+REASON_IF_FORCED: JsonSchema = {
+    "if": {"properties": {"force": {"const": True}}, "required": ["force"]},
+    "then": REASON,
+}
+REASON_UNLESS_DRY_RUN: JsonSchema = {
+    "if": {"properties": {"dry_run": {"const": True}}, "required": ["dry_run"]},
+    "else": REASON,
+}
 
 
 @dataclass(frozen=True, slots=True)
 class ApiRoute:
     """Everything that the router, the middleware and the OpenAPI generator know about one route."""
 
-    method: Literal["GET", "POST", "DELETE"]
+    method: Method
     path: str
     """The path below `PREFIX`."""
-    handler: Callable[..., Awaitable[web.StreamResponse]]
-    """A function, or an unbound method of a handler class. Its docstring is the OpenAPI description."""
+    handler: Callable[..., Awaitable[object]]
+    """Its docstring is the OpenAPI description."""
     required_role: Role
-    """The minimum role. A handler enforces it by calling `actor_of`, which dry runs skip."""
+    """The minimum role. Every role may make a dry run if the handler takes `Actor | None`."""
     response_type: object
     """The type of the JSON response, a tuple of alternative types, or None for an event stream."""
     body_type: type[msgspec.Struct] | None = None
-    body_constraints: tuple[Mapping[str, object], ...] = ()
+    body_constraints: tuple[JsonSchema, ...] = ()
     """JSON Schemas for the checks that the handler makes on the body beyond its field types."""
     _: KW_ONLY
     query_parameters: tuple[str, ...] = ()
@@ -44,29 +60,19 @@ class ApiRoute:
     """How long a change waits for this process to load earlier changes. Less than the client's timeout."""
     action_description: str = "changing anything"
     """Names the operation in the error for a caller who lacks `required_role`."""
+    scope: Scope | None = None
+    """Without a scope, a write can affect any namespace, so callers with a namespace limit are rejected."""
+    ignores_force: bool = False
+    """Whether the body's `force` has no effect, and so needs neither the admin role nor a reason."""
 
 
-class _RouteHandler(partial[Awaitable[web.StreamResponse]]):
+class RouteHandler(partial[Awaitable[web.StreamResponse]]):
+    """The aiohttp handler of a route. Middleware reads the route from it."""
+
     route: ApiRoute
 
 
-def add_routes(
-    router: web.UrlDispatcher, routes: Iterable[ApiRoute], handler_instances: Sequence[object]
-) -> None:
-    """Register `routes`.
-
-    A handler that is a method is bound to the instance of its class in `handler_instances`.
-    """
-    by_class = {type(instance).__name__: instance for instance in handler_instances}
-    for route in routes:
-        owner = route.handler.__qualname__.rpartition(".")[0]
-        bound_arguments = [by_class[owner]] if owner else []
-        handler = _RouteHandler(route.handler, *bound_arguments)
-        handler.route = route
-        router.add_routes([web.route(route.method, PREFIX + route.path, handler)])  # GET also adds HEAD
-
-
 def declared_route(request: web.Request) -> ApiRoute | None:
-    """Return the route that matched `request`, or None if the request is not for a route of the table."""
+    """Return the route that matched `request`, or None if the request is not for an API route."""
     handler = request.match_info.handler
-    return handler.route if isinstance(handler, _RouteHandler) else None
+    return handler.route if isinstance(handler, RouteHandler) else None

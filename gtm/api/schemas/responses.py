@@ -1,20 +1,13 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Response schemas for the OpenAPI document. Those for the fleet's state are in `gtm.api.schemas.fleet`.
+"""The types that handlers return and commands decode. This module imports only the model."""
 
-Handlers build the values, and a test checks each schema against a real manager's responses.
-"""
+from typing import Annotated, Literal
 
-from typing import Literal
+from msgspec import UNSET, Struct, UnsetType
 
-from msgspec import Struct
-
-from gtm.control.drills.aftermath import RoutingAfterDrill
-from gtm.control.writes.name_removals import HeldEdit
-from gtm.drill.clients.plan import DrillClientPlan
-from gtm.drill.forecast import Forecast
-from gtm.drill.records import DrillScope, State
-from gtm.model.forecast_verdict import ForecastVerdict
+from gtm.model.affected_services import AffectedServices
 from gtm.model.forwarded_changes import PeerOutcome
+from gtm.model.held_edit import HeldEdit
 from gtm.model.ids import (
     AuditSequenceNumber,
     AuthMethodName,
@@ -24,11 +17,13 @@ from gtm.model.ids import (
     FailedSafetyCheck,
     OverrideId,
     Sentence,
+    ServiceName,
     SpiffeBundleJson,
     UnixTime,
     UserName,
 )
-from gtm.routing.simulation.impact import Outlook
+from gtm.model.json_fields import absent_means
+from gtm.model.recent_changes import ChangeSource, UndoState
 
 ReasonOrEmpty = str
 """Why the field's condition applies, or empty if it does not apply."""
@@ -59,6 +54,35 @@ class AuditRow(Struct):
     """Whether `POST rollback` can undo the change."""
 
 
+class ChangeRow(Struct):
+    """One recent change of resources."""
+
+    record: AuditSequenceNumber
+    """The number of the audit record."""
+    action: str
+    """`apply`, `delete`, `rollback` or `restore`."""
+    author: UserName
+    """Who made the change."""
+    source: ChangeSource
+    """Where the resources come from."""
+    resources: tuple[DocumentName, ...]
+    """The written and deleted resources."""
+    services: AffectedServices | None
+    """The services that the change affects, or null if the record does not list them."""
+    intended: bool
+    """Whether the author marked the change as a deliberate shutdown."""
+    undone_by: int
+    """The record that rolled this change back, or 0 while it is in effect."""
+    undo_request: str
+    """The ID that the response to a request with `undo_if_broken` returned."""
+    undo_state: UndoState | None
+    """The progress or the verdict of that request, or null without one."""
+    undo_detail: str
+    """The reason for `undo_state`."""
+    broken_services: tuple[ServiceName, ...]
+    """The services because of which the managers undid the change, or tried to."""
+
+
 class SessionState(Struct):
     """The authenticated caller."""
 
@@ -68,7 +92,7 @@ class SessionState(Struct):
     """`viewer`, `operator` or `admin`."""
     proof: AuthMethodName
     """The authentication method: `certificate`, `token` or `oidc`."""
-    namespaces: tuple[str, ...] = ()
+    namespaces: Annotated[tuple[str, ...] | UnsetType, absent_means([])] = UNSET
     """The namespaces to which the role is limited. Absent if it has no limit."""
 
 
@@ -114,42 +138,6 @@ class Drills(Struct):
     """Breaks in the hash chain of drill reports. Empty if the chain is intact."""
 
 
-class DrillWhole(Struct):
-    """One drill."""
-
-    state: State
-    """The drill's current or final state."""
-    report: dict[str, object] | None
-    """The report, or null until the drill ends. docs/reference/drill-report.schema.json is its schema."""
-    routing: RoutingAfterDrill | None
-    """Whether routing is back now. Null if the drill is running, was rejected, or has itself measured the
-    return."""
-
-
-class DrillForecast(Struct):
-    """The expected effect of a drill, and the safety checks that it fails."""
-
-    scenario: dict[str, object]
-    """The parsed scenario, with defaults filled in. A DrillPlan's header values other than Host are redacted,
-    unless the caller may run drills."""
-    clusters: list[str]
-    """Clusters that would fail."""
-    forecast: Forecast
-    verdict: ForecastVerdict
-    refusals: list[FailedSafetyCheck]
-    """The failed safety checks. Empty if the drill can start."""
-    final: list[FailedSafetyCheck]
-    """The failed checks that `force` cannot override."""
-    left_out: list[str]
-    """The parts of the scenario that are ignored."""
-    scope: DrillScope | None = None
-    """The services and clusters that the drill involves. Null if it involves the whole fleet."""
-    not_tested: list[Sentence] = []
-    """What the scenario cannot show, whatever its outcome."""
-    clients: DrillClientPlan = DrillClientPlan()
-    """The clients that repeat the scenario's `http` probes."""
-
-
 class FindingSubject(Struct):
     """The severity and the resource of a finding."""
 
@@ -170,32 +158,32 @@ class Written(Struct):
     """The failed safety checks. Empty if the change is allowed."""
     written: list[DocumentName]
     """The resources that were written. Empty with `dry_run` or if nothing changed."""
-    changed_since: list[DocumentName] = []
+    changed_since: Annotated[list[DocumentName] | UnsetType, absent_means([])] = UNSET
     """For a rollback, the resources that have changed again since the record."""
-    diff: list[str] = []
+    diff: Annotated[list[str] | UnsetType, absent_means([])] = UNSET
     """For the dry run of an apply or a rollback, the lines that `gtm diff` prints."""
-    warnings: list[Sentence] = []
+    warnings: Annotated[list[Sentence] | UnsetType, absent_means([])] = UNSET
     """For a restore, the problems that a backup cannot repair, such as missing etcd users."""
-    undone_by: int = 0
+    undone_by: Annotated[int | UnsetType, absent_means(0)] = UNSET
     """For a rollback, the audit record that has already undone the change. Omitted if there is none."""
-    breaks: list[str] = []
+    breaks: Annotated[list[str] | UnsetType, absent_means([])] = UNSET
     """The warnings about what the change breaks, which `findings` repeats: hosts that lose their destination
     or their DNS answers, new findings of `gtm analyze --live`, and failed safety checks of a drain."""
-    only_in_file: int = 0
+    only_in_file: Annotated[int | UnsetType, absent_means(0)] = UNSET
     """For a dry run on `gtm up`, the number of resources in its file that the manifests omit."""
-    undo_accepted: bool = False
+    undo_accepted: Annotated[bool | UnsetType, absent_means(False)] = UNSET
     """For a dry run with `undo_if_broken`, whether the managers could undo the change."""
-    undo_request: str = ""
+    undo_request: Annotated[str | UnsetType, absent_means("")] = UNSET
     """For a change with `undo_if_broken`, its ID in `GET changes`."""
-    undo_warnings: list[str] = []
+    undo_warnings: Annotated[list[str] | UnsetType, absent_means([])] = UNSET
     """For a request with `undo_if_broken`, what the managers cannot watch."""
-    undone: dict[DocumentName, FailedSafetyCheck] = {}
+    undone: Annotated[dict[DocumentName, FailedSafetyCheck] | UnsetType, absent_means({})] = UNSET
     """For the dry run of an apply, the synced resources whose version was rolled back, with the reason."""
     changed: list[DocumentName] = []
     """The resources that `changes` describes."""
     finding_subjects: list[FindingSubject] = []
     """The severity and resource of each of the `findings`, except `breaks`."""
-    held_edit: HeldEdit | None = None
+    held_edit: Annotated[HeldEdit | UnsetType | None, absent_means(None)] = UNSET
     """For the dry run of an apply, the removal of DNS names that needs a confirmation."""
 
 
@@ -204,34 +192,23 @@ class Deleted(Struct):
 
     deleted: list[DocumentName]
     """The resources that were deleted. Empty with `dry_run`."""
-    changes: list[str] = []
+    changes: Annotated[list[str] | UnsetType, absent_means([])] = UNSET
     """With `dry_run`, the resources that would be deleted."""
-    refused: list[FailedSafetyCheck] = []
+    refused: Annotated[list[FailedSafetyCheck] | UnsetType, absent_means([])] = UNSET
     """With `dry_run`, the failed safety checks. Empty if the deletion is allowed."""
-    findings: list[str] = []
+    findings: Annotated[list[str] | UnsetType, absent_means([])] = UNSET
     """Warnings about what the deletion breaks, and about the connections that it closes."""
-    breaks: list[str] = []
+    breaks: Annotated[list[str] | UnsetType, absent_means([])] = UNSET
     """The warnings about what the change breaks, which `findings` repeats: hosts that lose their destination
     or their DNS answers, new findings of `gtm analyze --live`, and failed safety checks of a drain."""
-    undo_accepted: bool = False
+    undo_accepted: Annotated[bool | UnsetType, absent_means(False)] = UNSET
     """For a dry run with `undo_if_broken`, whether the managers could undo the change."""
-    undo_request: str = ""
+    undo_request: Annotated[str | UnsetType, absent_means("")] = UNSET
     """For a change with `undo_if_broken`, its ID in `GET changes`."""
-    undo_warnings: list[str] = []
+    undo_warnings: Annotated[list[str] | UnsetType, absent_means([])] = UNSET
     """For a request with `undo_if_broken`, what the managers cannot watch."""
-    is_mass_deletion: bool = False
+    is_mass_deletion: Annotated[bool | UnsetType, absent_means(False)] = UNSET
     """With `dry_run`, whether the deletion exceeds the limit on mass deletions."""
-
-
-class Foreseen(Struct):
-    """The result of a dry run of an override change."""
-
-    refused: list[FailedSafetyCheck]
-    """The failed safety checks. Empty if the change is allowed."""
-    forecast: Outlook
-    """The effect on traffic once the change is complete."""
-    peers: tuple[PeerOutcome, ...] = ()
-    """What each peer would do. Only a `gtm up` node with peers has this field."""
 
 
 class OverrideSet(Struct):
@@ -239,9 +216,9 @@ class OverrideSet(Struct):
 
     id: str
     """The id to use when removing the override."""
-    bound_services: tuple[str, ...] = ()
+    bound_services: Annotated[tuple[str, ...] | UnsetType, absent_means([])] = UNSET
     """The services that a drain leaves in the cluster, because they are bound to it."""
-    peers: tuple[PeerOutcome, ...] = ()
+    peers: Annotated[tuple[PeerOutcome, ...] | UnsetType, absent_means([])] = UNSET
     """What each peer did. Only a `gtm up` node with peers has this field."""
 
 
@@ -250,7 +227,7 @@ class Removed(Struct):
 
     removed: list[OverrideId]
     """Their ids."""
-    peers: tuple[PeerOutcome, ...] = ()
+    peers: Annotated[tuple[PeerOutcome, ...] | UnsetType, absent_means([])] = UNSET
     """What each peer did. Only a `gtm up` node with peers has this field."""
 
 
@@ -261,7 +238,7 @@ class Switched(Struct):
     """The ids of the new overrides."""
     removed: list[OverrideId]
     """The ids of the removed overrides."""
-    peers: tuple[PeerOutcome, ...] = ()
+    peers: Annotated[tuple[PeerOutcome, ...] | UnsetType, absent_means([])] = UNSET
     """What each peer did. Only a `gtm up` node with peers has this field."""
 
 

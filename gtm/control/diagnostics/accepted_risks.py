@@ -10,7 +10,7 @@ import msgspec
 from gtm.control.errors import NotFound
 from gtm.control.manager_protocol import Manager
 from gtm.control.writes.transactions import Actor, commit
-from gtm.model.ids import Sentence, UnixTime
+from gtm.model.accepted_risk import AcceptedRisk
 from gtm.store import keys
 from gtm.store.codec import decode_or_none
 from gtm.store.protocol import Compare, Put, Store
@@ -18,21 +18,6 @@ from gtm.store.protocol import Compare, Put, Store
 _MAX_ACCEPTED = 200
 """Beyond this, the oldest acceptances end."""
 _MAX_TEXT_LENGTH = 500
-
-
-class AcceptedRisk(msgspec.Struct, frozen=True, kw_only=True):
-    """A finding that no longer makes `gtm doctor` fail."""
-
-    name: str
-    """The risk's name."""
-    what: Sentence
-    """The problem."""
-    owner: str
-    """The operator who accepted it."""
-    reason: str
-    """The reason that the operator gave."""
-    accepted_s: UnixTime
-    """The Unix time of the acceptance."""
 
 
 def risk_name(rule: str, problem: str) -> str:

@@ -148,7 +148,7 @@ class InProcessDrillControl:
         incidents = active_incidents(manager)
         value = {
             "alarms": [alert_text(incident) for incident in incidents],
-            "incidents": msgspec.to_builtins(incidents),
+            "incidents": incidents,
             "settled": manager.settled(),
             "digests": manager.digests(),
             "overrides": fleet.override_views(manager.world),
@@ -156,7 +156,7 @@ class InProcessDrillControl:
                 manager.world, manager.assignment_digests(), etcd_connected=manager.connected
             ),
         }
-        return msgspec.convert(value, type=DrillFleetStatus)
+        return msgspec.convert(msgspec.to_builtins(value), type=DrillFleetStatus)
 
     async def targets(self) -> SharesBySource:
         return planned_shares(self._manager)
@@ -198,7 +198,7 @@ class InProcessDrillControl:
 
 def planned_shares(manager: Manager) -> SharesBySource:
     rows = fleet.service_views(manager.plan)
-    return {str(RouteKey(row["service"], row["source"])): row["targets"] for row in rows}
+    return {str(RouteKey(row.service, row.source)): row.targets for row in rows}
 
 
 def build_runner(control: InProcessDrillControl) -> Runner:

@@ -3,6 +3,7 @@
 
 import weakref
 
+from gtm.control.views.rows import HostRow
 from gtm.dns.zone import static_record_types
 from gtm.model.document import DnsZone
 from gtm.model.hosts.status import HostStatus, RecordTypesByName
@@ -19,10 +20,10 @@ def cached_record_types(zone: DnsZone) -> RecordTypesByName:
     return _record_types_by_zone_id[id(zone)]
 
 
-def host_row(status: HostStatus, service: ServicePlan) -> dict[str, object]:
+def host_row(status: HostStatus, service: ServicePlan) -> HostRow:
     """A host that the service may use is still not served while the plan has no address for it."""
     served, reason, message = status.is_served, status.reason.value, status.message
     has_fallback = service.fallback_addresses or service.fallback_cname
     if served and not has_fallback and not any(route.targets for route in service.client_routes()):
         served, reason, message = False, "NoAddress", "has no address, because no cluster is in rotation"
-    return {"name": status.host, "served": served, "reason": reason, "message": f"{status.host} {message}"}
+    return HostRow(name=status.host, served=served, reason=reason, message=f"{status.host} {message}")

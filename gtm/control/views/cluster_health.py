@@ -2,20 +2,17 @@
 """Decides each cluster's overall health, which the dashboard shows as a color and a label. Pure."""
 
 from collections.abc import Iterable, Sequence
-from typing import Literal
 
-import msgspec
+from msgspec.structs import replace
 
-from gtm.control.views.fleet import ApiJsonObject
+from gtm.control.views.rows import ClusterHealth, ClusterRow, HealthLevel
 from gtm.control.views.traffic import DEGRADED_BELOW, ServiceSummary
 from gtm.health.overrides import ActiveOverrides, resolve_overrides
-from gtm.model.ids import Sentence, ServiceName
 from gtm.model.outage import ClusterChecks
 from gtm.model.override import Override
 from gtm.model.world import World
 from gtm.routing.eligibility import drain_percent
 
-HealthLevel = Literal["ok", "warning", "critical", "neutral"]
 MAX_SERVICES = 3
 _SERVICE_PROBLEMS = {
     "impaired": "Requests fail or are slow here, although health checks pass.",
@@ -28,34 +25,21 @@ _Finding = tuple[HealthLevel, str, str]
 """A level, a label and a sentence."""
 
 
-class ClusterHealth(msgspec.Struct, frozen=True, kw_only=True):
-    """A cluster's overall health."""
-
-    level: HealthLevel
-    """`neutral` means that an operator set the state, or that the health is unknown."""
-    label: str
-    """The state in one or two words, such as `healthy`, `draining` or `LOST`."""
-    summary: Sentence
-    """The cause, and what it means for traffic."""
-    services: tuple[ServiceName, ...] = ()
-    """Up to three services whose requests fail or recover here, the worst first."""
-
-
 def with_health(
-    rows: Iterable[ApiJsonObject], world: World, services: Iterable[ServiceSummary]
-) -> list[ApiJsonObject]:
+    rows: Iterable[ClusterRow], world: World, services: Iterable[ServiceSummary]
+) -> list[ClusterRow]:
     """Add `health` to each cluster's row. `services` is sorted with the worst first."""
     problems = [service for service in services if service.health in _SERVICE_PROBLEMS]
-    return [{**row, "health": _health(row, world, problems)} for row in rows]
+    return [replace(row, health=_health(row, world, problems)) for row in rows]
 
 
-def _health(row: ApiJsonObject, world: World, problems: Sequence[ServiceSummary]) -> ClusterHealth:
-    name = row["name"]
+def _health(row: ClusterRow, world: World, problems: Sequence[ServiceSummary]) -> ClusterHealth:
+    name = row.name
     pairs = [pair for pair in world.overrides.items() if pair[1].cluster == name]
     overridden = _override_state(resolve_overrides(pairs, "", world.clock), world.clock)
     failing = [service for service in problems if name in service.affected]
-    if row.get("stale"):
-        level, label, summary = _own_checks(row["own_checks"])
+    if row.stale:
+        level, label, summary = _own_checks(row.own_checks or None)
         if overridden:
             summary += f" The {overridden[0].action} by {overridden[0].owner} stays in effect."
     elif unreachable := _unreachable(row):
@@ -96,34 +80,34 @@ def _own_checks(checks: ClusterChecks | None) -> _Finding:
     return ("warning", "degraded", summary) if checks.passed else ("critical", "unreachable", summary)
 
 
-def _unreachable(row: ApiJsonObject) -> _Finding | None:
-    if row["liveness"] == "LOST":
+def _unreachable(row: ClusterRow) -> _Finding | None:
+    if row.liveness == "LOST":
         summary = "The agent is silent and witnesses cannot reach the cluster, so it is out of rotation."
         return "critical", "LOST", summary
-    if listeners := row["sides_out"]:
+    if listeners := row.sides_out:
         noun = "listeners" if len(listeners) > 1 else "listener"
         return "critical", "unreachable", f"No witness can reach its {' and '.join(listeners)} {noun}."
     return None
 
 
-def _reported_health(row: ApiJsonObject, failing: Sequence[ServiceSummary]) -> _Finding:
-    if row["liveness"] == "STALE":
+def _reported_health(row: ClusterRow, failing: Sequence[ServiceSummary]) -> _Finding:
+    if row.liveness == "STALE":
         summary = (
             "The agent stopped reporting. Its last report stays in effect, and the cluster still gets "
             "traffic."
         )
         return "warning", "STALE", summary
-    if row["state"] != "active":
-        return "neutral", row["state"], "The cluster gets no traffic."
-    expected = row["endpoints"] - row["passive_replicas"]
-    if row["endpoints"] and expected <= 0:
+    if row.state != "active":
+        return "neutral", row.state, "The cluster gets no traffic."
+    expected = row.endpoints - row.passive_replicas
+    if row.endpoints and expected <= 0:
         return "ok", "passive", "Its replicas respond, and another cluster is active."
-    if expected and not (row["healthy"] or row["unknown"]):
+    if expected and not (row.healthy or row.unknown):
         return "critical", "all down", "No endpoint is healthy."
     if failing:
         return "warning", failing[0].health, _SERVICE_PROBLEMS[failing[0].health]
-    if row["unknown"]:
+    if row.unknown:
         return "warning", "unknown", _UNKNOWN_TARGETS
-    if row["healthy"] < DEGRADED_BELOW * expected:
+    if row.healthy < DEGRADED_BELOW * expected:
         return "warning", "degraded", "Many of its endpoints are unhealthy."
-    return "ok", "healthy", f"{row['why'][0].upper()}{row['why'][1:]}."
+    return "ok", "healthy", f"{row.why[0].upper()}{row.why[1:]}."

@@ -9,12 +9,10 @@ import time
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
 
-import msgspec
-
 from gtm.control.manager_protocol import Manager
+from gtm.control.views.rows import Past, Series
 from gtm.control.views.sampling import sampling
 from gtm.incidents import figures
-from gtm.model.ids import SourceName, UnixTime, WholePercent
 from gtm.model.plan import RoutingPlan, SourceKind
 from gtm.model.world import World
 from gtm.routing.inputs.demand import DemandByCluster, demand_of
@@ -27,25 +25,6 @@ MAX_SERIES = 20_000
 UNKNOWN = 255
 _ServiceSourceCluster = tuple[str, str, str]
 """Service, source and cluster."""
-
-
-class Series(msgspec.Struct, frozen=True, kw_only=True):
-    """One cluster's planned and measured percentage of one source's traffic. Null means unknown.
-
-    `measured` is smoothed, and has the same definition as in a flow.
-    """
-
-    source: SourceName
-    cluster: str
-    planned: list[WholePercent | None]
-    measured: list[WholePercent | None]
-
-
-class Past(msgspec.Struct, frozen=True, kw_only=True):
-    """The history of one service. `at_s` has the Unix time of each sample, oldest first."""
-
-    at_s: list[UnixTime]
-    series: list[Series]
 
 
 class ShareSamples:

@@ -4,30 +4,17 @@
 import hashlib
 from collections.abc import Collection, Sequence
 
-from msgspec import Struct
-
 from gtm.control.writes.bystanders import without_bystanders
 from gtm.control.writes.sync_copies import digest_of
 from gtm.dns.zone import records_for_clients
 from gtm.model.document import DnsZone, Document, GlobalService
 from gtm.model.hosts.removals import NameRemoval, held_removal, may_remove_names
 from gtm.model.hosts.status import RecordTypesByName
-from gtm.model.ids import DocumentKey, DocumentName, FailedSafetyCheck
+from gtm.model.ids import DocumentKey
 from gtm.model.persistent_map import Map
 from gtm.model.sync_record import recorded_copies
 from gtm.model.world import World
 from gtm.policy.multicluster.implicit_services import is_implied
-
-
-class HeldEdit(Struct):
-    """Edits that remove too many DNS names, or a zone's last names."""
-
-    digest: str
-    """The value of `confirm` that allows these edits."""
-    reason: FailedSafetyCheck
-    """What the edits remove."""
-    resources: list[DocumentName]
-    """The edited resources that can remove names."""
 
 
 def as_stored(world: World) -> World:

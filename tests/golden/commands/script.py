@@ -4,6 +4,7 @@
 import asyncio
 import json
 import shlex
+import sys
 from contextlib import AsyncExitStack
 from pathlib import Path
 from types import SimpleNamespace
@@ -29,7 +30,9 @@ from tests.support.waiting import until_answered
 
 
 def run_script(directory, clock):
-    structlog.configure(logger_factory=structlog.ReturnLoggerFactory())
+    # The default renderer prints every local variable of a traceback, which takes minutes for a fleet.
+    renderer = structlog.dev.ConsoleRenderer(exception_formatter=structlog.dev.plain_traceback)
+    structlog.configure(processors=[renderer], logger_factory=structlog.PrintLoggerFactory(sys.__stderr__))
     return asyncio.run(_run(directory, clock))
 
 

@@ -5,7 +5,8 @@ import aiohttp
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from gtm.api.handlers.rollback import AuditLog
+from gtm.api.handlers.rollback import audit
+from gtm.api.http.pagination import Pager
 from gtm.control.writes import transactions
 from gtm.model.world import World
 from tests.support.audit_history import add_drills, add_records, audit_watch, catch_up
@@ -36,7 +37,7 @@ async def costs(etcd, store):
     operations = {
         "start": start,
         "change": lambda: transactions.write_audit_record(store, World(), ANN, "note", {}),
-        "page": lambda: AuditLog(StoreOwner(store)).audit(make_mocked_request("GET", "/audit?limit=20")),
+        "page": lambda: audit(StoreOwner(store), Pager(make_mocked_request("GET", "/audit?limit=20"))),
         "first check": watch.check,
         "catch up": lambda: catch_up(watch),
         "check": watch.step,

@@ -7,9 +7,12 @@ from types import SimpleNamespace
 import pytest
 from prometheus_client import CollectorRegistry
 
+from gtm.api.decoding import decode
+from gtm.api.schemas.fleet import Status
 from gtm.cli.commands.inspect.status import _print_status, _print_witnesses
 from gtm.cli.watch import witness_lines
 from gtm.control.views.outage import etcd_members_of
+from gtm.control.views.rows import WitnessRow
 from gtm.model.document import GlobalService, Witness
 from gtm.model.errors import StoreUnavailable
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
@@ -66,12 +69,12 @@ async def status_with(stage, node, *texts):
 
     async def shown():
         found.update(await stage.ask(node))
-        return all(text in printed(_print_status, found) for text in texts)
+        return all(text in printed(_print_status, decode(Status, found)) for text in texts)
 
     try:
         await until_answered(shown, pause_s=0.3)
     finally:
-        print(printed(_print_status, found))  # pytest shows it after a failure
+        print(printed(_print_status, decode(Status, found)))  # pytest shows it after a failure
     return found
 
 
@@ -99,9 +102,10 @@ async def test_a_survivor_reports_the_lost_site_and_the_way_out(tmp_path):
             outage = status["incidents"][0]
             assert (outage["severity"], outage["clusters"]) == ("critical", ["eu"])
             assert outage["services"] == ["shop/web"]
-            assert "4/4 healthy" not in printed(_print_status, status)
+            assert "4/4 healthy" not in printed(_print_status, decode(Status, status))
             assert all(row["stale"] for row in await stage.ask(node, "clusters"))
-            for witnesses in (status["witnesses"], await stage.ask(node, "witnesses")):
+            for rows in (status["witnesses"], await stage.ask(node, "witnesses")):
+                witnesses = decode(list[WitnessRow], rows)
                 assert "unknown" in printed(_print_witnesses, witnesses)
                 assert all("unknown" in line for line in witness_lines(witnesses).values())
             assert "etcd is unreachable" in (await stage.ask(node, "services/shop/web/explain"))[0]["text"]

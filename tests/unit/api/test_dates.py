@@ -72,7 +72,7 @@ async def test_an_impairment(api):
     service = replace(plan.services[str(WEB)], impaired=impaired)
     dated = plan_with_dates(replace(plan, services={"web": service}), CALENDAR).services["web"]
     assert dated.impaired == {"eu": Impairment(since=40, stepped_at=3660, penalty=(3660, 1000))}
-    assert service_view(api.backend.world, WEB, service)["plan"]["impaired"]["eu"]["stepped_at"] == 3660
+    assert service_view(api.backend.world, WEB, service).plan.impaired["eu"].stepped_at == 3660
 
 
 def test_the_plan_time_metric():

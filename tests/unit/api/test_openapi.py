@@ -25,14 +25,14 @@ OPERATIONS = {
 def test_every_route_is_there_with_the_body_that_its_handler_reads() -> None:
     application = api_application(Nobody(), CollectorRegistry(), authenticator=Authenticator("control.test"))
     routes = {
-        (route.method, route.resource.canonical): route.handler.func
+        (route.method, route.resource.canonical): route.handler.route.handler
         for route in application.router.routes()
         if route.resource and route.resource.canonical.startswith("/api/v1/") and route.method != "HEAD"
     }
     assert routes.keys() == OPERATIONS.keys()
     for key, handler in routes.items():
-        read = re.search(r"read_body\(request, (\w+)\)", inspect.getsource(handler))
-        assert _body(OPERATIONS[key]).get("title", "") == (read.group(1) if read else ""), key
+        body = inspect.signature(handler).parameters.get("body")
+        assert _body(OPERATIONS[key]).get("title", "") == (body.annotation.__name__ if body else ""), key
 
 
 def _body(operation: dict[str, Any]) -> dict[str, Any]:

@@ -6,8 +6,6 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any, get_args
 
-import msgspec
-import pytest
 from aiohttp import web
 from prometheus_client import CollectorRegistry
 
@@ -15,19 +13,13 @@ from gtm.api.app import api_application, health_application
 from gtm.api.auth.middleware import Authenticator
 from gtm.api.http import responses
 from gtm.api.http.route import PREFIX
-from gtm.api.schemas.fleet import ClusterRow, GatewayRow, OverrideRow, ServiceRow, WitnessRow
 from gtm.api.schemas.responses import Fault
-from gtm.control.views import fleet
 from gtm.identity.sources.svid_files import Identity
-from gtm.model.override import Action, Override
-from gtm.model.persistent_map import Map
 from gtm.model.plan import RoutingPlan
-from gtm.model.report import GatewayStatus
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Store
-from tests.simulation.scripted import ScriptedFleet
 
 PAGE = (Path(__file__).resolve().parents[3] / "docs" / "reference" / "api.md").read_text()
 
@@ -83,28 +75,6 @@ def test_the_routes_are_those_of_the_application() -> None:
     assert written == {route for route in _routes(application) if not route[1].startswith(PREFIX)}
     health = _routes(health_application(Nobody(), CollectorRegistry()))
     assert {path for _, path in health} == {"/healthz", "/readyz", "/metrics"}
-
-
-@pytest.mark.parametrize(
-    ("form", "rows"),
-    [
-        (ClusterRow, fleet.cluster_views),
-        (WitnessRow, lambda world, _: fleet.witness_views(world)),
-        (GatewayRow, lambda world, _: fleet.gateway_views(world, {})),
-        (ServiceRow, lambda _, plan: fleet.service_views(plan)),
-        (OverrideRow, lambda world, _: fleet.override_views(world)),
-    ],
-)
-def test_rows_have_the_form_that_is_written(
-    form: type[msgspec.Struct], rows: Callable[[World, RoutingPlan], list[dict[str, Any]]]
-) -> None:
-    override = Override(cluster="eu", action=Action.DRAIN, owner="o", reason="r", created_at=0.0)
-    gateways = Map({"eu": Map({"g": GatewayStatus(connected=True)})})
-    made = ScriptedFleet({"eu": "eu", "us": "us"}, {"m1": ("eu", "eu")}).world
-    world = made.evolve(overrides=Map({"o": override}), gateways=gateways)
-    (row, *_) = rows(world, compute_plan(world)[0])
-    assert set(row) <= set(form.__struct_fields__)
-    msgspec.convert(row, form)
 
 
 def test_every_code_is_described() -> None:

@@ -80,8 +80,8 @@ def test_a_restore_rejects_an_old_force_down_of_the_last_cluster_and_names_the_w
 async def test_a_takeover_keeps_the_remaining_time_and_the_date(tmp_path, age_s):
     backup, warnings = backup_of({"drain": DRAIN}, time.time() - age_s), []
     [row] = override_views(world_of(await read_backup(save(backup, tmp_path), warnings.append)))
-    assert row["remaining_s"] == 1800
-    assert row["created_at"] == pytest.approx(backup.taken_at - 1000, abs=1)
+    assert row.remaining_s == 1800
+    assert row.created_at == pytest.approx(backup.taken_at - 1000, abs=1)
     assert "gtm override clear eu drain" in str(warnings)
 
 

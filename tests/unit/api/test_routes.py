@@ -1,16 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The route table: no route changes its role unnoticed, and the declared role is the one that is enforced."""
+"""No route changes its role unnoticed, and the declared role is the one that is enforced."""
 
-import inspect
-
+import pytest
 from aiohttp import web
 from aiohttp.test_utils import TestClient, TestServer
 
-from gtm.api.handlers.changes import actor_of
+from gtm.api.adapter import Routes, add_routes
+from gtm.api.handlers.changes import DryRunRequest
 from gtm.api.http.responses import error_middleware
-from gtm.api.http.route import ApiRoute, add_routes
 from gtm.api.roles import AuthMethod, Caller, Role
 from gtm.api.routes import ROUTES
+from gtm.control.writes.transactions import Actor
 from gtm.manager.break_glass import FixedCallerAuthenticator
 
 
@@ -27,25 +27,69 @@ def test_writes_need_the_operator_role_except_these():
     }
 
 
-def test_every_handler_above_viewer_checks_the_role():
-    checks = ("actor_of(request", "self._apply, request", "self._spec_and_actor(request")
-    for route in ROUTES:
-        source = inspect.getsource(route.handler)
-        assert any(check in source for check in checks) == (route.required_role is not Role.VIEWER), (
-            route.path
-        )
+def test_force_needs_admin_except_where_it_has_no_effect():
+    assert {(r.method, r.path.rpartition("/")[2]) for r in ROUTES if r.ignores_force} == {
+        ("POST", "log"),
+        ("DELETE", "log"),
+        ("POST", "pause"),
+        ("POST", "abort"),
+    }
 
 
-async def write(request):
-    return web.Response(text=actor_of(request, "").name)
+routes = Routes()
 
 
-async def test_the_declared_role_is_enforced_and_an_undeclared_route_needs_admin():
-    operator = Caller(name="o", role=Role.OPERATOR, auth_method=AuthMethod.BEARER)
-    application = web.Application(middlewares=[error_middleware, FixedCallerAuthenticator(operator).admit])
-    routes = [ApiRoute("POST", role.value, write, role, str) for role in (Role.OPERATOR, Role.ADMIN)]
-    add_routes(application.router, routes, [])
-    application.router.add_post("/api/v1/undeclared", write)
+@routes.post("without-actor")
+async def without_actor(body: DryRunRequest) -> str:
+    return "done"
+
+
+@routes.post("admin", required_role=Role.ADMIN)
+async def admin(body: DryRunRequest) -> str:
+    return "done"
+
+
+@routes.post("open-dry-run")
+async def open_dry_run(body: DryRunRequest, actor: Actor | None) -> bool | None:
+    return actor and actor.forced
+
+
+@routes.post("ignores-force", ignores_force=True)
+async def ignores_force(body: DryRunRequest, actor: Actor) -> bool:
+    return actor.forced
+
+
+@pytest.mark.parametrize(
+    ("role", "path", "body", "expected"),
+    [
+        (Role.VIEWER, "without-actor", {}, 403),
+        (Role.VIEWER, "without-actor", {"dry_run": True}, 403),
+        (Role.OPERATOR, "without-actor", {}, "done"),
+        (Role.OPERATOR, "admin", {}, 403),
+        (Role.ADMIN, "admin", {}, "done"),
+        (Role.VIEWER, "open-dry-run", {}, 403),
+        (Role.VIEWER, "open-dry-run", {"dry_run": True, "force": True}, None),
+        (Role.OPERATOR, "open-dry-run", {"force": True, "reason": "r"}, 403),
+        (Role.ADMIN, "open-dry-run", {"force": True}, 400),
+        (Role.ADMIN, "open-dry-run", {"force": True, "reason": "r"}, True),
+        (Role.OPERATOR, "ignores-force", {"force": True}, False),
+    ],
+)
+async def test_the_adapter_checks_the_role_before_the_handler_runs(role, path, body, expected):
+    caller = Caller(name="c", role=role, auth_method=AuthMethod.BEARER)
+    application = web.Application(middlewares=[error_middleware, FixedCallerAuthenticator(caller).admit])
+    add_routes(application.router, routes, {})
     async with TestClient(TestServer(application)) as client:
-        paths = ("operator", "admin", "undeclared")
-        assert [(await client.post(f"/api/v1/{path}")).status for path in paths] == [200, 403, 403]
+        response = await client.post(f"/api/v1/{path}", json=body)
+        assert (await response.json() if response.ok else response.status) == expected
+
+
+def test_a_viewers_route_cannot_get_an_actor():
+    reads = Routes()
+
+    @reads.get("read")
+    async def read(actor: Actor) -> str:
+        return actor.name
+
+    with pytest.raises(TypeError, match="nothing provides the parameter actor"):
+        add_routes(web.UrlDispatcher(), reads, {})

@@ -10,7 +10,7 @@ from rich.console import Console
 from gtm.cli.render.areas import merge_area_rows
 from gtm.cli.render.explanation import print_explanation
 from gtm.cli.render.forecasts import problems_of, show_shares
-from gtm.control.views.fleet import service_views
+from gtm.control.views.fleet import service_views, to_json_value
 from gtm.model.geography.areas import AREA_NAMES
 from gtm.policy.analysis.rules import analyze
 from gtm.routing.compute import compute_plan
@@ -46,7 +46,7 @@ def test_an_explanation_of_targets_uses_plain_words():
 
 
 def test_service_rows_are_merged_by_split_and_keep_only_shared_fallbacks():
-    rows = service_views(compute_plan(WORLD)[0])
+    rows = to_json_value(service_views(compute_plan(WORLD)[0]))
     merged = merge_area_rows(rows, "service", "targets")
     assert len(merged) == 4
     assert next(row["fallbacks"] for row in merged if row["targets"] == {"eu-central-1": 100}) == [
@@ -55,7 +55,7 @@ def test_service_rows_are_merged_by_split_and_keep_only_shared_fallbacks():
 
 
 def test_listed_localities_keep_their_own_rows():
-    rows = service_views(compute_plan(fleet(regional_service(), client_map()))[0])
+    rows = to_json_value(service_views(compute_plan(fleet(regional_service(), client_map()))[0]))
     assert merge_area_rows(rows, "service", "targets") == rows
 
 

@@ -3,69 +3,79 @@
 
 import io
 from types import SimpleNamespace
-from typing import Any
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 from rich.console import Console
 
+from gtm.api.schemas.fleet import Digests, Status
 from gtm.cli.commands.inspect.status import _fetch_services, _print_services, _print_status, _print_witnesses
 from gtm.cli.watch import changed_lines, cluster_lines, service_lines, status_lines
 from gtm.control.views import fleet
+from gtm.control.views.rows import GatewayRow
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.routing.compute import compute_plan
 from tests.simulation.scripted import ScriptedFleet
 
+WORLD = ScriptedFleet({"eu": "eu", "us": "us"}, {"m1": ("s1", "eu")}).world
+PLAN = compute_plan(WORLD)[0]
+SERVICES = msgspec.to_builtins(fleet.service_views(PLAN))
+SILENT = Incident(
+    id="agent-silent/eu", kind="agent-silent", severity=IncidentSeverity.WARNING, summary="eu: silent"
+)
+
 
 @pytest.fixture(scope="module")
-def status() -> dict[str, Any]:
-    world = ScriptedFleet({"eu": "eu", "us": "us"}, {"m1": ("s1", "eu")}).world
-    plan = compute_plan(world)[0]
-    return {
-        "name": "m1",
-        "version": "1",
-        "position": "1.7",
-        "settled": True,
-        "etcd_connected": True,
-        "digests": {"plan": "ef38f2420a320c32"},
-        "alarms": ["eu: silent. Restart it"],
-        "incidents": [{"id": "agent-silent/eu"}],
-        "findings": [],
-        "clusters": fleet.cluster_views(world, plan),
-        "gateways": [{"gateway": "eu-1", "cluster": "eu", "state": "SYNCED", "since_s": 0, "nacks": []}],
-        "overrides": [],
-        "witnesses": fleet.witness_views(world),
-        "services": fleet.service_views(plan),
-    }
+def status() -> Status:
+    return Status(
+        name="m1",
+        version="1",
+        position="1.7",
+        plan_time=0.0,
+        ready=True,
+        etcd_connected=True,
+        state_age_s=0.0,
+        settled=True,
+        digests=Digests("ef38f2420a320c32", None, {}),
+        alarms=["eu: silent. Restart it"],
+        incidents=[SILENT],
+        findings=[],
+        clusters=fleet.cluster_views(WORLD, PLAN),
+        witnesses=fleet.witness_views(WORLD),
+        gateways=[GatewayRow("eu", "eu-1", "SYNCED", "", "d", "d", "a", since_s=0, remaining={}, nacks=[])],
+        overrides=[],
+        services=1,
+        held={},
+        rejected={},
+        next_change_at=None,
+    )
 
 
 def test_a_full_etcd_is_not_shown_as_ok(status):
-    assert status_lines({**status, "etcd_database": None})["etcd"] == "ok"
-    assert status_lines({**status, "etcd_database": {"nospace": True}})["etcd"] == "full"
+    assert status_lines(status)["etcd"] == "ok"
+    assert status_lines(replace(status, etcd_database=SimpleNamespace(nospace=True)))["etcd"] == "full"
 
 
-def test_each_change_is_one_line(status: dict[str, Any]) -> None:
+def test_each_change_is_one_line(status: Status) -> None:
     before = status_lines(status)
-    eu, us = status["clusters"]
-    after = status_lines({**status, "alarms": [], "incidents": [], "clusters": [{**eu, "healthy": 1}, us]})
+    eu, us = status.clusters
+    after = status_lines(replace(status, alarms=[], incidents=[], clusters=[replace(eu, healthy=1), us]))
     assert changed_lines(before, before) == []
     changed, gone = changed_lines(before, after)
     assert changed.startswith("eu: active, agent ")
     assert "endpoints 1/" in changed
     assert gone == "gone: ! agent-silent/eu"
-    assert len(cluster_lines(status["clusters"])) == 2
-    assert all(" from " in name for name in service_lines(status["services"]))
+    assert len(cluster_lines(status.clusters)) == 2
+    assert all(" from " in name for name in service_lines(SERVICES))
 
 
 @pytest.mark.parametrize("columns", [40, 80])
-def test_no_word_is_folded_in_a_narrow_terminal(status: dict[str, Any], columns: int) -> None:
+def test_no_word_is_folded_in_a_narrow_terminal(status: Status, columns: int) -> None:
     console = Console(file=io.StringIO(), width=columns, highlight=False, markup=False, emoji=False)
-    incident = Incident(
-        id="agent-silent/eu", kind="agent-silent", severity=IncidentSeverity.WARNING, summary="eu: silent"
-    )
-    _print_status(status | {"incidents": msgspec.to_builtins([incident])}, console)
-    _print_witnesses(status["witnesses"], console)
-    _print_services(status["services"], console)
+    _print_status(status, console)
+    _print_witnesses(status.witnesses, console)
+    _print_services(SERVICES, console)
     assert isinstance(console.file, io.StringIO)
     text = console.file.getvalue()
     assert max(len(line.rstrip()) for line in text.splitlines()) <= columns
@@ -86,10 +96,10 @@ def test_no_word_is_folded_in_a_narrow_terminal(status: dict[str, Any], columns:
 async def test_services_mark_old_data_and_sources_that_may_not_follow_the_plan(
     status, columns, changes, note, marked
 ):
-    eu, us = status["clusters"]
+    eu, us = msgspec.to_builtins(status.clusters)
 
     async def get(path):
-        return {**status, "clusters": [eu | changes, us]}[path]
+        return {"services": SERVICES, "clusters": [eu | changes, us]}[path]
 
     rows = await _fetch_services(SimpleNamespace(get=get), "")
     lines = service_lines(rows)

@@ -9,7 +9,8 @@ import pytest
 from aiohttp.test_utils import make_mocked_request
 from msgspec.structs import replace
 
-from gtm.api.handlers.timeline import TimelineReads
+from gtm.api.handlers.timeline import timeline
+from gtm.api.http.pagination import Pager
 from gtm.api.routes import ROUTES
 from gtm.control.timeline.events import (
     MAX_AGE_S,
@@ -333,11 +334,11 @@ async def test_a_relapse_is_listed_above_the_events_before_it(managers):
 async def test_a_service_lists_only_the_changes_that_affect_it(managers, record, affects, is_marked):
     await managers.audit("apply", affects=affects, **record)
     await managers.see(later(HEALTHY, 1))
-    reads = TimelineReads(SimpleNamespace(store=managers.store, plan=compute_plan(HEALTHY)[0]))
+    manager = SimpleNamespace(plan=compute_plan(HEALTHY)[0])
+    reader, pager = TimelineReader(managers.store), Pager(make_mocked_request("GET", "/timeline"))
 
-    async def count(query):
-        response = await reads.timeline(make_mocked_request("GET", f"/timeline{query}"))
-        return len(msgspec.json.decode(response.body)["events"])
+    async def count(service):
+        return len((await timeline(manager, reader, pager, service=service)).body.events)
 
     with patch("gtm.api.handlers.timeline.time", SimpleNamespace(time=lambda: managers.now)):
-        assert (await count(""), await count("?service=shop/web")) == (1, is_marked)
+        assert (await count(""), await count("shop/web")) == (1, is_marked)

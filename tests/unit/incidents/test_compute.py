@@ -2,6 +2,7 @@
 """Each failure gives one incident, and a healthy or deliberately changed fleet gives none."""
 
 import io
+from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -88,7 +89,7 @@ def test_a_failover_is_named_until_the_traffic_is_back():
     assert incident.reaction == "Traffic for shop/web goes to us 100 %."
     assert incident.started_s == fleet.world.service_ledgers[WEB].out["eu/public"].at
     assert "0/4 healthy for shop/web" in printed(_print_clusters, cluster_views(fleet.world, fleet.plan))
-    status = {"alarms": [alert_text(incident)], "incidents": msgspec.to_builtins([incident])}
+    status = SimpleNamespace(alarms=[alert_text(incident)], incidents=[incident])
     assert f"gtm did {incident.reaction} Next Repair eu." in printed(_print_incidents, status)
 
     fleet.run(300)  # The flap penalty is forgotten, so only the previous list tells this ramp from a drain's.
@@ -153,7 +154,7 @@ def test_a_lost_cluster_is_one_incident_and_its_numbers_are_old():
     assert (incident.id, incident.severity, len(incident.services)) == ("cluster-lost/eu", "critical", 51)
     assert "docs/recovery/lost-site.md" in incident.next_step
     rows = cluster_views(fleet.world, fleet.plan)
-    assert (rows[0]["data_age_s"] > 0, rows[1]["data_age_s"]) == (True, None)
+    assert (rows[0].data_age_s > 0, rows[1].data_age_s) == (True, None)
     assert "LOST 0/2 in rotation was 4/4, " in printed(_print_clusters, rows)
 
 

@@ -8,11 +8,10 @@ from types import SimpleNamespace
 
 import msgspec
 import pytest
-from aiohttp.test_utils import make_mocked_request
 from rich.console import Console
 
-from gtm.api.handlers.federations import FederationReads
-from gtm.api.handlers.fleet import FleetHandlers
+from gtm.api.handlers import fleet as fleet_handlers
+from gtm.api.handlers.federations import federations
 from gtm.cli.commands.identity.federation import _print_bundles
 from gtm.federation.status import trust_bundle_statuses, with_failed_calls
 from gtm.incidents.compute import compute_incidents
@@ -224,14 +223,11 @@ async def test_the_api_shows_a_failing_partner_and_explains_its_service(tmp_path
     eu.loads += [GatewayLoad(interval_s=0, total_rps_by_service={}, calls=calls)] * 3
     manager = SimpleNamespace(world=eu.feed.add_to(eu.fleet.world()), plan=eu.fleet.plan())
     statuses = trust_bundle_statuses(manager.world, "control.example", datetime.now(UTC))
-    request = make_mocked_request("GET", "/", match_info={"namespace": "pay", "name": "till"})
 
-    rows = await FederationReads(SimpleNamespace(bundle_statuses=lambda: statuses), manager).federations(
-        request
-    )
-    lines = await FleetHandlers(manager, None, None).explain(request)
+    rows = await federations(manager, SimpleNamespace(bundle_statuses=lambda: statuses))
+    lines = await fleet_handlers.explain_service(manager, ServiceKey("pay", "till"))
 
-    assert [(row["state"], bool(row["alarm"])) for row in json.loads(rows.body)] == [("failing", True)]
-    assert [line["text"] for line in json.loads(lines.body)] == [
+    assert [(row.state, bool(row.alarm)) for row in rows] == [("failing", True)]
+    assert [line.text for line in lines] == [
         "calls to partner lab: 100.0 % of 30 failed in 15 s, because TLS handshakes fail"
     ]

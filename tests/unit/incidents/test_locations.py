@@ -192,7 +192,7 @@ def test_only_a_choice_by_distance_is_called_nearest(is_located):
     before = fleet(regional_service(), client_map(has_coordinates=is_located), *clusters)
     world = with_first_site_down(before)
     plan = compute_plan(world)[0]
-    rows = {row["source"]: row["because"] for row in service_views(explained_plan(world, plan))}
+    rows = {row.source: row.because for row in service_views(explained_plan(world, plan))}
     lines = [line.text for line in explain_service(world, plan, WEB) if line.source == "clients:eu"]
     decisions = decisions_between((before, compute_plan(before)[0]), (world, plan))
     for text in (rows["clients:eu"], str(lines), str([decision.reason for decision in decisions])):

@@ -80,4 +80,4 @@ def test_the_doctor_advises_a_switchover_only_while_etcd_is_reachable(is_connect
 
 def test_a_disconnected_gateway_is_marked():
     world = fleet().evolve(gateways=Map(eu=Map(gw=GatewayStatus(connected=False))))
-    assert "last known" in gateway_views(world, {}, etcd_connected=False)[0]["why"]
+    assert "last known" in gateway_views(world, {}, etcd_connected=False)[0].why

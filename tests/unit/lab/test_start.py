@@ -4,7 +4,8 @@
 import pytest
 from msgspec.structs import replace
 
-from gtm.api.schemas.fleet import ClusterRow, Digests, Status
+from gtm.api.schemas.fleet import Digests, Status
+from gtm.control.views.rows import ClusterRow
 from gtm.lab.readiness import unsteady_reasons
 
 CLUSTER = ClusterRow(

@@ -13,6 +13,7 @@ from prometheus_client import CollectorRegistry
 from rich.console import Console
 
 from gtm.cli.commands.inspect.status import gateways_table
+from gtm.control.views.rows import GatewayRow
 from gtm.incidents.control_plane import process_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.manager.outputs.sharding import ManagerShard, withheld_assignment_alerts
@@ -214,7 +215,7 @@ def test_a_failover_changes_a_scoped_cluster_only_if_it_imports_the_service(name
 
 @pytest.mark.parametrize("assignment", ["", "abc"])
 def test_the_status_table_marks_a_gateway_whose_assignment_was_not_compared(assignment):
-    row = {"gateway": "gw", "cluster": "eu", "state": "SYNCED", "since_s": 0, "nacks": [], "why": ""}
+    row = GatewayRow("eu", "gw", "SYNCED", "", "d", "d", assignment, since_s=0, remaining={}, nacks=[])
     console = Console(record=True, width=200)
-    console.print(gateways_table([row | {"assignment": assignment}]))
+    console.print(gateways_table([row]))
     assert ("as its agent reports" in console.export_text()) is not bool(assignment)

@@ -4,7 +4,7 @@
 import pytest
 from pydantic import ValidationError
 
-from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.api.handlers.fleet import WhatIf
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.control.writes.plan_change import prepare_text
 from gtm.incidents.rotation import rotation_incidents
@@ -20,6 +20,7 @@ from gtm.store import codec, keys
 from gtm.store.fold import restore_world
 from tests.support import standby_fleet
 from tests.support.fleet_records import WEB, report, service
+from tests.support.whatif import whatif_json
 
 
 def fleet(bound_to="eu", **healthy):
@@ -44,7 +45,7 @@ def status(world):
 
 
 def whatif(world, **change):
-    return _forecast(world, WhatIf(**change), {}, ANY_OBSERVER)
+    return whatif_json(world, WhatIf(**change), {}, ANY_OBSERVER)
 
 
 def rejections(world, action=Action.DRAIN, cluster="eu", **fields):

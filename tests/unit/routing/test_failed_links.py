@@ -5,7 +5,7 @@ import msgspec
 import pytest
 from msgspec import structs
 
-from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.api.handlers.fleet import WhatIf
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.failed_links import failed_link_incidents
@@ -29,6 +29,7 @@ from gtm.store import codec, keys
 from tests.support import standby_fleet
 from tests.support.failed_links import with_failed_links
 from tests.support.fleet_records import WEB, cluster_document
+from tests.support.whatif import whatif_json
 from tests.unit.control.views.test_incident_metrics import subjects
 from tests.unit.routing import worlds
 
@@ -67,7 +68,7 @@ def rejections(world, cluster, action=Action.DRAIN):
 
 
 def outcomes(world, **scenario):
-    return list(_forecast(world, WhatIf(**scenario), {}, ANY_OBSERVER)["outcomes"])
+    return list(whatif_json(world, WhatIf(**scenario), {}, ANY_OBSERVER)["outcomes"])
 
 
 def test_failed_link_changes_no_route():
@@ -201,7 +202,7 @@ def test_heartbeat_with_unknown_fields_and_causes_is_readable():
 
 
 def test_an_outcome_names_its_route_and_kind_also_in_a_stored_old_forecast():
-    forecast = _forecast(broken(), WhatIf(drain=("eu",)), {}, ANY_OBSERVER)
+    forecast = whatif_json(broken(), WhatIf(drain=("eu",)), {}, ANY_OBSERVER)
     (outcome,) = msgspec.convert(forecast.pop("route_outcomes"), type=list[RouteOutcome])
     assert (outcome.service, outcome.source, outcome.kind) == ("shop/web", "cluster:eu", "failed-link")
     assert msgspec.convert(forecast, type=Comparison).failing_routes == [outcome]

@@ -143,10 +143,10 @@ def test_explain_and_the_api_show_each_vote_as_plain_text():
         lines[1]
         == f"{FRA1} is unhealthy; w-a: fails (body \\x1b[2J\\n); w-b: fails (body \\x1b[2J\\n); w-c: passes"
     )
-    row = views.service_view(world, WEB, plan.services[str(WEB)])["targets"][1]
-    assert (row["address"], [vote["healthy"] for vote in row["votes"]]) == (FRA1, [False, False, True])
+    row = views.service_view(world, WEB, plan.services[str(WEB)]).targets[1]
+    assert (row.address, [vote.healthy for vote in row.votes]) == (FRA1, [False, False, True])
     rows = views.cluster_views(world, plan)
-    assert [(each["name"], each["healthy"]) for each in rows] == [("cdn", 1), ("fra", 1), ("nyc", 1)]
+    assert [(each.name, each.healthy) for each in rows] == [("cdn", 1), ("fra", 1), ("nyc", 1)]
     assert cluster_lines(rows)["fra"] == "active, agent none, gateways none, endpoints 1/2 healthy"
     (alert,) = alarms(world, plan, 0, etcd_connected=True)
     assert alert.startswith(f"shop/web: failing health checks in fra: {FRA1}.")

@@ -10,7 +10,9 @@ from typing import Annotated
 import typer
 from rich.console import Console
 
+from gtm.api.decoding import decode
 from gtm.api.roles import Role
+from gtm.api.schemas.responses import SessionState
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, emit, make_table, show, sync_command
 from gtm.model.errors import ConfigError
 from gtm.model.syntax.quantity import parse_duration
@@ -33,16 +35,18 @@ async def whoami(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
     Example: gtm whoami --token-file ~/.gtm/token
     """
     async with access.connect() as client:
-        session = await client.get("session")
-    caller = {field: session[field] for field in ("name", "role", "proof")}
-    limit = {"namespaces": session["namespaces"]} if "namespaces" in session else {}
+        response = await client.get("session")
+    session = decode(SessionState, response)
 
     def print_table(console: Console) -> None:
-        table = make_table(*caller, *limit)
-        table.add_row(*caller.values(), *map(", ".join, limit.values()))
+        cells = {"name": session.name, "role": session.role, "proof": session.proof}
+        if session.namespaces:
+            cells["namespaces"] = ", ".join(session.namespaces)
+        table = make_table(*cells)
+        table.add_row(*cells.values())
         console.print(table)
 
-    show(caller | limit, output, print_table)
+    show(response, output, print_table)
 
 
 @app.command("new")

@@ -7,9 +7,10 @@ import typer
 from rich.console import Console
 from rich.text import Text
 
+from gtm.api.decoding import decode
+from gtm.api.schemas.fleet import Examination
 from gtm.cli.commands.inspect.status import print_etcd_size, print_nodes
 from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, OutputOption, api_command, make_grid, show
-from gtm.cli.watch import Row
 
 DOCTOR_TIMEOUT_S = 1800.0
 """Long enough to simulate the loss of each of 100 clusters with 1,000 services."""
@@ -56,48 +57,49 @@ async def doctor(
             )
         if revoke:
             await client.delete("doctor/accepted", {"names": revoke, "reason": reason})
-        diagnosis = await client.get("doctor", DOCTOR_TIMEOUT_S)
+        response = await client.get("doctor", DOCTOR_TIMEOUT_S)
+    diagnosis = decode(Examination, response)
 
     def print_table(console: Console) -> None:
-        for risk in diagnosis["risks"]:
-            remedy, _, manifests = risk["remedy"].partition("\n")
-            name = f" [{risk['name']}]" if "name" in risk else ""
-            console.print(make_grid((Text("!", style="red"), risk["what"] + name), ("", Text(remedy, "dim"))))
+        for risk in diagnosis.risks:
+            remedy, _, manifests = risk.remedy.partition("\n")
+            name = f" [{risk.name}]" if risk.name else ""
+            console.print(make_grid((Text("!", style="red"), risk.what + name), ("", Text(remedy, "dim"))))
             for line in manifests.splitlines():
                 console.print(Text(line), soft_wrap=True)  # Wrapping would break the YAML.
-        accepted = diagnosis.get("accepted", ())
-        for risk in accepted:
-            note = Text(f"accepted by {risk['owner']}: {risk['reason']}", "dim")
-            console.print(make_grid(("-", f"{risk['what']} [{risk['name']}]"), ("", note)))
-        for advice in diagnosis.get("suggestions", ()):
-            console.print(make_grid(("-", advice["what"]), ("", Text(advice["remedy"], "dim"))))
-        for row in diagnosis.get("bound_services", ()):
-            effect = f"that is ignored, because {row['problem']}" if row["problem"] else "is lost with it"
-            console.print(make_grid(("-", f"{row['service']} is bound to {row['cluster']}, and {effect}")))
-        if any("name" in risk for risk in diagnosis["risks"]):
+        accepted = diagnosis.accepted
+        for acceptance in accepted:
+            note = Text(f"accepted by {acceptance.owner}: {acceptance.reason}", "dim")
+            console.print(make_grid(("-", f"{acceptance.what} [{acceptance.name}]"), ("", note)))
+        for advice in diagnosis.suggestions:
+            console.print(make_grid(("-", advice.what), ("", Text(advice.remedy, "dim"))))
+        for row in diagnosis.bound_services:
+            effect = f"that is ignored, because {row.problem}" if row.problem else "is lost with it"
+            console.print(make_grid(("-", f"{row.service} is bound to {row.cluster}, and {effect}")))
+        if any(risk.name for risk in diagnosis.risks):
             console.print("To accept a risk, run: gtm doctor --accept NAME --reason TEXT")
-        if not diagnosis["risks"]:
-            console.print(f"nothing {'else ' if accepted else ''}found ({', '.join(diagnosis['checked'])})")
+        if not diagnosis.risks:
+            console.print(f"nothing {'else ' if accepted else ''}found ({', '.join(diagnosis.checked)})")
         _print_assumptions(diagnosis, console)
         print_nodes(diagnosis, console)
         print_etcd_size(diagnosis, console)
         _print_root_outlook(diagnosis, console)
 
-    show(diagnosis, output, print_table)
-    if diagnosis["risks"]:
+    show(response, output, print_table)
+    if diagnosis.risks:
         raise typer.Exit(EXIT_FAILED)
 
 
-def _print_assumptions(diagnosis: Row, console: Console) -> None:
-    for cluster, assumption in diagnosis.get("assumptions", {}).items():
+def _print_assumptions(diagnosis: Examination, console: Console) -> None:
+    for cluster, assumption in diagnosis.assumptions.items():
         console.print(f"the loss of {cluster} is detected only {assumption}")
 
 
-def _print_root_outlook(diagnosis: Row, console: Console) -> None:
-    if outlook := diagnosis.get("root_outlook"):
+def _print_root_outlook(diagnosis: Examination, console: Console) -> None:
+    if outlook := diagnosis.root_outlook:
         console.print(
-            f"the current roots would survive an etcd outage of {_rounded_down(outlook['survives_s'])}; "
-            f"after that, {outlook['cluster']} may sign with a root that its peers lack",
+            f"the current roots would survive an etcd outage of {_rounded_down(outlook.survives_s)}; "
+            f"after that, {outlook.cluster} may sign with a root that its peers lack",
             markup=False,
         )
 

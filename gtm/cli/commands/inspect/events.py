@@ -2,16 +2,18 @@
 """`gtm events`: show what changed, from the managers' timeline."""
 
 import time
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from typing import Annotated
 
 import typer
 from rich.console import Console
 
+from gtm.api.decoding import decode
 from gtm.cli.completion import complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, duration_s, make_grid, show
-from gtm.cli.watch import Row
+from gtm.control.timeline.events import Timeline, TimelineEvent
 from gtm.model.errors import ConfigError
 
 
@@ -45,21 +47,21 @@ async def events(
         if service:
             query["service"] = str(await resolve_service(client, service, namespace))
         timeline = await client.get("timeline", **query)
-    show(timeline, output, lambda console: _print_timeline(timeline["events"], since, console))
+    show(timeline, output, lambda console: _print_timeline(decode(Timeline, timeline).events, since, console))
 
 
-def _print_timeline(timeline: list[Row], lookback_duration: str, console: Console) -> None:
+def _print_timeline(timeline: Sequence[TimelineEvent], lookback_duration: str, console: Console) -> None:
     if not timeline:
         console.print(f"No events in the last {lookback_duration}.")
         return
     rows = [("time (UTC)", "kind", "event")]
     for event in timeline:
-        started = _format_time(event["started_s"])
-        rows.append((started, event["kind"], event["summary"]))
-        for step in event["steps"]:
-            step_time = _format_time(step["at_s"])
-            if step["text"] != event["summary"]:
-                rows.append(("", "", f"  {step_time.removeprefix(started[:11])}  {step['text']}"))
+        started = _format_time(event.started_s)
+        rows.append((started, event.kind, event.summary))
+        for step in event.steps:
+            step_time = _format_time(step.at_s)
+            if step.text != event.summary:
+                rows.append(("", "", f"  {step_time.removeprefix(started[:11])}  {step.text}"))
     console.print(make_grid(*rows))
 
 

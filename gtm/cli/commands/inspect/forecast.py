@@ -4,10 +4,10 @@
 from functools import partial
 from typing import Annotated
 
-import msgspec
 import typer
 from rich.console import Console
 
+from gtm.api.decoding import decode
 from gtm.cli.completion import complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, invalid_value, make_table, show
@@ -49,9 +49,7 @@ async def forecast(
         key = await resolve_service(client, service, namespace)
         response = await client.get(f"services/{key}/forecast", for_s=str(for_s))
     show(
-        response,
-        output,
-        lambda console: _print_forecast(msgspec.convert(response, DemandForecast), horizon, console),
+        response, output, lambda console: _print_forecast(decode(DemandForecast, response), horizon, console)
     )
 
 

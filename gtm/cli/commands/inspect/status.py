@@ -5,6 +5,7 @@ import time
 from functools import partial
 
 import typer
+from msgspec.structs import replace
 from rich.console import Console
 from rich.table import Table
 from rich.text import Text
@@ -42,7 +43,11 @@ from gtm.cli.watch import (
 )
 from gtm.model.syntax.humanize import humanize_duration
 lazy from gtm.api.client import ApiClient
+lazy from gtm.api.decoding import decode
+lazy from gtm.api.schemas.fleet import Examination, Status
 lazy from gtm.control.diagnostics.etcd_space import describe_size
+lazy from gtm.control.views.rows import ClusterRow, GatewayRow, OverrideRow, WitnessRow
+lazy from gtm.recovery.switchover.messages import SingleActiveRow
 
 _COLOURS = {"FRESH": "green", "STALE": "yellow", "LOST": "red"}
 
@@ -64,129 +69,128 @@ async def status(access: ApiAccess, watch: WatchOption = False, output: OutputOp
     """
     async with access.connect() as client:
         if watch:
-            await cli_watch.watch(client, partial(client.get, "status"), _print_status, status_lines, output)
-        fleet_status = await client.get("status")
-    show(fleet_status, output, lambda console: _print_status(fleet_status, console))
-    if fleet_status["alarms"]:
+            await cli_watch.watch(
+                client, partial(client.get, "status"), Status, _print_status, status_lines, output
+            )
+        response = await client.get("status")
+    fleet_status = decode(Status, response)
+    show(response, output, partial(_print_status, fleet_status))
+    if fleet_status.alarms:
         raise typer.Exit(EXIT_FAILED)
 
 
-def _print_status(fleet_status: Row, console: Console) -> None:
-    name = (fleet_status.get("nodes") or [fleet_status])[0]["name"]
+def _print_status(fleet_status: Status, console: Console) -> None:
+    name = fleet_status.nodes[0].name if fleet_status.nodes else fleet_status.name
     console.print(
         Text.assemble(
-            f"{name} {fleet_status['version']}  at {fleet_status['position']}  ",
-            "settled" if fleet_status["settled"] else "settling",
+            f"{name} {fleet_status.version}  at {fleet_status.position}  ",
+            "settled" if fleet_status.settled else "settling",
             "  ",
             _store_summary(fleet_status),
-            f"  plan {fleet_status['digests']['plan']}",
+            f"  plan {fleet_status.digests.plan}",
         )
     )
     print_etcd_size(fleet_status, console)
     _print_incidents(fleet_status, console)
-    if activity := fleet_status.get("activity"):
+    if activity := fleet_status.activity:
         console.print(Text("Activity", style="bold"))
-        console.print(make_grid(*((Text("~", style="cyan"), row["summary"]) for row in activity)))
-    if fleet_status["findings"]:
-        console.print(
-            make_grid(*((Text("-", style="yellow"), finding) for finding in fleet_status["findings"]))
-        )
-    if fleet_status.get("standalone"):
-        _print_targets(fleet_status["clusters"], console)
+        console.print(make_grid(*((Text("~", style="cyan"), row.summary) for row in activity)))
+    if fleet_status.findings:
+        console.print(make_grid(*((Text("-", style="yellow"), finding) for finding in fleet_status.findings)))
+    if fleet_status.standalone:
+        _print_targets(fleet_status.clusters, console)
     else:
-        _print_clusters(fleet_status["clusters"], console)
+        _print_clusters(fleet_status.clusters, console)
     if console.width < NARROW_COLUMNS:
         print_lines(
             console,
-            status_lines({**fleet_status, "clusters": [], "alarms": [], "incidents": [], "activity": []}),
+            status_lines(replace(fleet_status, clusters=[], alarms=[], incidents=[], activity=[])),
         )
         return
     print_nodes(fleet_status, console)
-    if groups := fleet_status.get("single_active"):
+    if groups := fleet_status.single_active:
         console.print(_single_active_table(groups))
-    if fleet_status["gateways"]:
-        console.print(gateways_table(fleet_status["gateways"]))
-    active_overrides = [row for row in fleet_status["overrides"] if row["remaining_s"] != 0]
+    if fleet_status.gateways:
+        console.print(gateways_table(fleet_status.gateways))
+    active_overrides = [row for row in fleet_status.overrides if row.remaining_s != 0]
     if active_overrides:
         console.print(overrides_table(active_overrides))
 
 
-def _print_incidents(fleet_status: Row, console: Console) -> None:
+def _print_incidents(fleet_status: Status, console: Console) -> None:
     """Print what is wrong, what gtm did and what to do."""
-    if not fleet_status["alarms"]:
-        if peers := [node["name"] for node in fleet_status.get("nodes", ()) if node.get("open_incidents")]:
+    if not fleet_status.alarms:
+        if peers := [node.name for node in fleet_status.nodes or () if node.open_incidents]:
             text = f"No incidents on this node. Run `gtm status` on {', '.join(peers)} for those there."
             console.print(Text(text, style="yellow"))
         else:
             console.print(Text("No incidents", style="green"))
         return
-    for incident in fleet_status["incidents"]:
-        style = "bold red" if incident["severity"] == "critical" else "bold yellow"
-        started_s = incident["started_s"]
+    for incident in fleet_status.incidents:
+        style = "bold red" if incident.severity == "critical" else "bold yellow"
+        started_s = incident.started_s
         age = "" if started_s is None else f" for {humanize_duration(max(0, round(time.time() - started_s)))}"
         console.print()
         console.print(
-            Text.assemble((f"! {incident['severity'].upper()}{age}: ", style), (incident["summary"], "bold"))
+            Text.assemble((f"! {incident.severity.upper()}{age}: ", style), (incident.summary, "bold"))
         )
-        labels = {"effect": "  Effect", "reaction": "  gtm did", "next_step": "  Next"}
-        details = [
-            (Text(label, style="dim"), incident[key]) for key, label in labels.items() if incident[key]
-        ]
+        texts = {"  Effect": incident.effect, "  gtm did": incident.reaction, "  Next": incident.next_step}
+        details = [(Text(label, style="dim"), text) for label, text in texts.items() if text]
         if details:
             console.print(make_grid(*details))
     console.print()
 
 
-def print_nodes(response: Row, console: Console) -> None:
+def print_nodes(response: Status | Examination, console: Console) -> None:
     """Print the `gtm up` nodes, if this one has peers."""
-    if len(nodes := response.get("nodes", ())) > 1:
+    if len(nodes := response.nodes or ()) > 1:
         table = make_table("node", "dns", "state")
         for node in nodes:
-            table.add_row(node["name"], ", ".join(node["dns"]) or "-", cli_watch.describe_node(node))
+            table.add_row(node.name, ", ".join(node.dns) or "-", cli_watch.describe_node(node))
         console.print(table)
 
 
-def _single_active_table(rows: list[Row]) -> Table:
+def _single_active_table(rows: list[SingleActiveRow]) -> Table:
     table = make_table("single-active service", "mode", "active cluster", "state")
     for row in rows:
-        table.add_row(", ".join(row["services"]), row["mode"], row["active"] or "-", row["state"])
+        table.add_row(", ".join(row.services), row.mode, row.active or "-", row.state)
     return table
 
 
-def _print_targets(cluster_rows: list[Row], console: Console) -> None:
+def _print_targets(cluster_rows: list[ClusterRow], console: Console) -> None:
     table = make_table("cluster", "state", "targets", "out of rotation")
     for row in cluster_rows:
         table.add_row(
-            row["name"],
-            row["state"],
+            row.name,
+            row.state,
             describe_endpoints(row),
             ", ".join(describe_out_of_rotation(row)) or "-",
         )
     console.print(table)
 
 
-def _store_summary(fleet_status: Row) -> Text:
-    if standalone := fleet_status.get("standalone"):
+def _store_summary(fleet_status: Status) -> Text:
+    if standalone := fleet_status.standalone:
         return Text(f"file {standalone['file']}")
-    if not fleet_status["etcd_connected"]:
+    if not fleet_status.etcd_connected:
         return Text("etcd unreachable", "red")
-    if (fleet_status.get("etcd_database") or {}).get("nospace"):
+    if fleet_status.etcd_database and fleet_status.etcd_database.nospace:
         return Text("etcd full", "red")
     return Text("etcd ok")
 
 
-def print_etcd_size(response: Row, console: Console) -> None:
+def print_etcd_size(response: Status | Examination, console: Console) -> None:
     """Print the size of the etcd database, if the manager reports it."""
-    if database := response.get("etcd_database"):
-        size = describe_size(database["size_bytes"], database["quota_bytes"], database["full_in_s"])
+    if database := response.etcd_database:
+        size = describe_size(database.size_bytes, database.quota_bytes, database.full_in_s)
         console.print(f"etcd database: {size}")
 
 
-def _print_clusters(rows: list[Row], console: Console) -> None:
+def _print_clusters(rows: list[ClusterRow], console: Console) -> None:
     if console.width < NARROW_COLUMNS:
         print_lines(console, cluster_lines(rows))
         return
-    is_stale = any(row.get("stale") for row in rows)
+    is_stale = any(row.stale for row in rows)
     if is_stale:
         console.print("Without etcd, only the responding process's own checks are current.", style="yellow")
     health = "own checks" if is_stale else "agent"
@@ -194,17 +198,17 @@ def _print_clusters(rows: list[Row], console: Console) -> None:
     for row in rows:
         style = "dim" if is_cluster_report_stale(row) else ""
         table.add_row(
-            row["name"],
-            row["region"],
-            row["state"],
+            row.name,
+            row.region,
+            row.state,
             _health_cell(row),
             Text(describe_gateways(row), style=style),
             Text(describe_endpoints(row), style=style),
             ", ".join(describe_out_of_rotation(row)) or "-",
         )
     console.print(table)
-    if joining := [row["name"] for row in rows if row["state"] == "joining"]:
-        none_active = "" if any(row["state"] == "active" for row in rows) else "No cluster is active. "
+    if joining := [row.name for row in rows if row.state == "joining"]:
+        none_active = "" if any(row.state == "active" for row in rows) else "No cluster is active. "
         console.print(
             f"{none_active}Joining clusters receive no traffic: {', '.join(joining)}. "
             "To activate one, set spec.state: active in its Cluster resource.",
@@ -212,38 +216,36 @@ def _print_clusters(rows: list[Row], console: Console) -> None:
         )
 
 
-def _health_cell(cluster: Row) -> Text:
-    if cluster.get("stale"):
-        has_failure = cluster["own_checks"] and cluster["own_checks"]["failed"]
+def _health_cell(cluster: ClusterRow) -> Text:
+    if cluster.stale:
+        has_failure = cluster.own_checks and cluster.own_checks.failed
         return Text(describe_own_checks(cluster), style="red" if has_failure else "")
     liveness = describe_agent(cluster)
     return Text(liveness, style=_COLOURS.get(liveness, ""))
 
 
-def gateways_table(rows: list[Row]) -> Table:
+def gateways_table(rows: list[GatewayRow]) -> Table:
     table = make_table("gateway", "cluster", "state", "behind for", "reason")
     for row in rows:
         # This compares the local clock with the agent's.
-        lag_s = max(0.0, time.time() - row["since_s"])
-        behind = "-" if row["state"] == "SYNCED" or not row["since_s"] else f"{lag_s:.0f} s"
+        lag_s = max(0.0, time.time() - row.since_s)
+        behind = "-" if row.state == "SYNCED" or not row.since_s else f"{lag_s:.0f} s"
         nack_messages = "; ".join(
-            f"{', '.join(nack['documents']) or nack['type']}: {nack['message']}" for nack in row["nacks"]
+            f"{', '.join(nack.documents) or nack.type}: {nack.message}" for nack in row.nacks
         )
-        reason = "; ".join(filter(None, (nack_messages, row.get("why")))) or "-"
-        if reason == "-" and row["state"] == "SYNCED" and row.get("assignment") == "":
+        reason = "; ".join(filter(None, (nack_messages, row.why))) or "-"
+        if reason == "-" and row.state == "SYNCED" and row.assignment == "":
             reason = "as its agent reports; this process does not build its assignment"
-        table.add_row(row["gateway"], row["cluster"], row["state"], behind, reason)
+        table.add_row(row.gateway, row.cluster, row.state, behind, reason)
     return table
 
 
-def overrides_table(rows: list[Row]) -> Table:
+def overrides_table(rows: list[OverrideRow]) -> Table:
     table = make_table("override", "cluster", "service", "owner", "reason", "expires in")
     for row in rows:
-        expires_in = "never" if row["remaining_s"] is None else _format_remaining(row["remaining_s"])
-        action = f"{row['action']} ({row['side']})" if row.get("side") else row["action"]
-        table.add_row(
-            action, row["cluster"], row.get("service") or "all", row["owner"], row["reason"], expires_in
-        )
+        expires_in = "never" if row.remaining_s is None else _format_remaining(row.remaining_s)
+        action = f"{row.action} ({row.side})" if row.side else row.action
+        table.add_row(action, row.cluster, row.service or "all", row.owner, row.reason, expires_in)
     return table
 
 
@@ -266,10 +268,15 @@ async def clusters(
     async with access.connect() as client:
         if watch:
             await cli_watch.watch(
-                client, partial(client.get, "clusters"), _print_clusters, cluster_lines, output
+                client,
+                partial(client.get, "clusters"),
+                list[ClusterRow],
+                _print_clusters,
+                cluster_lines,
+                output,
             )
         rows = await client.get("clusters")
-    show(rows, output, lambda console: _print_clusters(rows, console))
+    show(rows, output, partial(_print_clusters, decode(list[ClusterRow], rows)))
 
 
 @api_command
@@ -287,34 +294,39 @@ async def witnesses(
     async with access.connect() as client:
         if watch:
             await cli_watch.watch(
-                client, partial(client.get, "witnesses"), _print_witnesses, witness_lines, output
+                client,
+                partial(client.get, "witnesses"),
+                list[WitnessRow],
+                _print_witnesses,
+                witness_lines,
+                output,
             )
         rows = await client.get("witnesses")
-    show(rows, output, lambda console: _print_witnesses(rows, console))
+    show(rows, output, partial(_print_witnesses, decode(list[WitnessRow], rows)))
 
 
-def _describe_heartbeat(witness: Row) -> str:
-    if witness["silent"]:
+def _describe_heartbeat(witness: WitnessRow) -> str:
+    if witness.silent:
         return "silent"
-    return "yes" if witness["heartbeat"] else "no"
+    return "yes" if witness.heartbeat else "no"
 
 
-def _print_witnesses(rows: list[Row], console: Console) -> None:
+def _print_witnesses(rows: list[WitnessRow], console: Console) -> None:
     if console.width < NARROW_COLUMNS:
         print_lines(console, witness_lines(rows))
         return
-    if any(row.get("stale") for row in rows):
+    if any(row.stale for row in rows):
         console.print("etcd is unreachable, so heartbeats and votes are out of date.", style="yellow")
     table = make_table("witness", "site", "region", "heartbeat", "may vote", "can't reach")
     for row in rows:
         health = [
             _describe_heartbeat(row),
-            "yes" if row["may_vote"] else "no",
-            ", ".join(row["unreachable"]) or "-",
+            "yes" if row.may_vote else "no",
+            ", ".join(row.unreachable) or "-",
         ]
-        if row.get("stale"):
+        if row.stale:
             health = ["unknown"] * len(health)
-        table.add_row(row["name"], row["site"], row["region"], *health)
+        table.add_row(row.name, row.site, row.region, *health)
     console.print(table)
 
 
@@ -336,17 +348,17 @@ async def services(
     async with access.connect() as client:
         fetch = partial(_fetch_services, client, namespace)
         if watch:
-            await cli_watch.watch(client, fetch, _print_services, _service_lines, output)
+            await cli_watch.watch(client, fetch, list[Row], _print_services, _service_lines, output)
         rows = await fetch()
     show(rows, output, lambda console: _print_services(rows, console))
 
 
 async def _fetch_services(client: ApiClient, namespace: str) -> list[Row]:
     """Return the rows, with `stale` during an etcd outage and `source_liveness` if the source is silent."""
-    rows, cluster_rows = await client.get("services"), await client.get("clusters")
-    stale = {"stale": True} if any(row.get("stale") for row in cluster_rows) else {}
+    rows, cluster_rows = await client.get("services"), decode(list[ClusterRow], await client.get("clusters"))
+    stale = {"stale": True} if any(row.stale for row in cluster_rows) else {}
     silent = {
-        f"cluster:{row['name']}": {"source_liveness": row["liveness"]}
+        f"cluster:{row.name}": {"source_liveness": row.liveness}
         for row in cluster_rows
         if describe_agent(row) in ("STALE", "LOST")
     }

@@ -11,6 +11,8 @@ import typer
 from rich.console import Console
 
 from gtm.api.client import ApiClient, ApiThrottled, ApiUnreachable
+from gtm.api.decoding import decode
+from gtm.api.schemas.responses import ChangeRow
 from gtm.cli.output import ApiAccess, Output, emit, fail, print_stderr, show, show_line
 from gtm.cli.watch import Row
 from gtm.model.errors import StoreUnavailable
@@ -62,40 +64,40 @@ async def _report_verdict(access: ApiAccess, response: Row, output: Output) -> N
         change = await _wait(client, response["undo_request"])
     if output is not Output.TABLE:
         show_line({**response, "verdict": change}, output, "")
-    if change is None or change["undo_state"] not in _OUTCOMES:
+    if change is None or change.undo_state not in _OUTCOMES:
         fail(_EXIT_NO_VERDICT, "no final verdict arrived, and the managers may still act; see `gtm audit`")
-    exit_status, text = _OUTCOMES[change["undo_state"]]
+    exit_status, text = _OUTCOMES[change.undo_state]
     if output is Output.TABLE:
-        emit(f"record {change['record']}: {text}: {change['undo_detail']}\n")
+        emit(f"record {change.record}: {text}: {change.undo_detail}\n")
     if exit_status:
         raise typer.Exit(exit_status)
 
 
-async def _wait(client: ApiClient, request_id: str) -> Row | None:
+async def _wait(client: ApiClient, request_id: str) -> ChangeRow | None:
     """Return the change once it has a final verdict, or as it was last seen."""
-    change: Row | None = None
+    change: ChangeRow | None = None
     deadline = time.monotonic() + _WAIT_S
     while time.monotonic() < deadline:
         # A manager may restart.
         with suppress(ApiUnreachable, ApiThrottled, StoreUnavailable):
-            rows = await client.get("changes")
-            latest = next((row for row in rows if row["undo_request"] == request_id), change)
-            if latest and (change is None or latest["undo_state"] != change["undo_state"]):
+            rows = decode(list[ChangeRow], await client.get("changes"))
+            latest = next((row for row in rows if row.undo_request == request_id), change)
+            if latest and (change is None or latest.undo_state != change.undo_state):
                 _print_progress(latest)
             change = latest
-        if change and change["undo_state"] in _OUTCOMES:
+        if change and change.undo_state in _OUTCOMES:
             break
         await asyncio.sleep(_POLL_S)
     return change
 
 
-def _print_progress(change: Row) -> None:
-    if change["undo_state"] == UndoState.WATCHING:
+def _print_progress(change: ChangeRow) -> None:
+    if change.undo_state == UndoState.WATCHING:
         print_stderr(
-            f"the managers watch record {change['record']} for {WATCH_WINDOW_S:.0f} s, "
+            f"the managers watch record {change.record} for {WATCH_WINDOW_S:.0f} s, "
             "even if you stop this command"
         )
-    elif change["undo_state"] == UndoState.UNDONE:
+    elif change.undo_state == UndoState.UNDONE:
         print_stderr(
-            f"{change['undo_detail']}. Record {change['undone_by']} undid it; checking that clients recover"
+            f"{change.undo_detail}. Record {change.undone_by} undid it; checking that clients recover"
         )

@@ -12,6 +12,8 @@ from rich.console import Console
 
 from gtm.api.bulk import MAX_BACKUP_BYTES
 from gtm.api.client import ApiClient
+from gtm.api.decoding import decode
+from gtm.api.schemas.responses import AuditRow
 from gtm.cli.commands.resources._agent_access import cluster_names, update_agent_access
 from gtm.cli.commands.resources.documents import (
     APPLY_TIMEOUT_S,
@@ -59,7 +61,7 @@ async def audit(
     """
     async with access.connect() as client:
         records = await client.get("audit", limit=str(limit))
-    show(records, output, lambda console: _print_audit_records(records, console))
+    show(records, output, lambda console: _print_audit_records(decode(list[AuditRow], records), console))
 
 
 @break_glass_command
@@ -91,7 +93,7 @@ async def rollback(
     async with access.connect() as client:
         if not record:
             rows = await _latest_undoable(client)
-            show(rows, output, lambda console: _print_audit_records(rows, console))
+            show(rows, output, lambda console: _print_audit_records(decode(list[AuditRow], rows), console))
             return
         body = {"record": record, "dry_run": dry_run, "reason": reason, "force": force}
         known_findings = await existing_findings(client, output, APPLY_TIMEOUT_S)
@@ -119,34 +121,32 @@ async def _latest_undoable(client: ApiClient) -> list[Row]:
     while (
         len(rows) == limit
         and limit < _MAX_SEARCHED_RECORDS
-        and sum(row["undoable"] for row in rows) < _DEFAULT_LIMIT
+        and sum(row.undoable for row in decode(list[AuditRow], rows)) < _DEFAULT_LIMIT
     ):
         limit = min(2 * limit, _MAX_SEARCHED_RECORDS)
         rows = await client.get("audit", limit=str(limit))
-    return [row for row in rows if row["undoable"]][:_DEFAULT_LIMIT]
+    return [row for row in rows if decode(AuditRow, row).undoable][:_DEFAULT_LIMIT]
 
 
-def _print_audit_records(rows: list[Row], console: Console) -> None:
+def _print_audit_records(rows: list[AuditRow], console: Console) -> None:
     table = make_table("record", "time (UTC)", "user", "action", "reason")
     for row in rows:
-        timestamp = datetime.fromtimestamp(row["at"], UTC).strftime("%Y-%m-%d %H:%M:%S")
-        forced = ", forced" if row["forced"] else ""
-        table.add_row(
-            str(row["record"]), timestamp, row["who"], _describe_action(row) + forced, row["why"] or "-"
-        )
+        timestamp = datetime.fromtimestamp(row.at, UTC).strftime("%Y-%m-%d %H:%M:%S")
+        forced = ", forced" if row.forced else ""
+        table.add_row(str(row.record), timestamp, row.who, _describe_action(row) + forced, row.why or "-")
     console.print(table if rows else "no changes are recorded")
 
 
-def _describe_action(audit_record: Row) -> str:
+def _describe_action(audit_record: AuditRow) -> str:
     """Describe a record's action and its first target."""
-    if resources := audit_record["documents"]:
-        return f"{audit_record['action']} {_summarize_names(resources)}"
+    if resources := audit_record.documents:
+        return f"{audit_record.action} {_summarize_names(resources)}"
     details = (
         f"{name} {_summarize_names(value) if isinstance(value, list) else value}"
-        for name, value in audit_record["details"].items()
+        for name, value in audit_record.details.items()
         if value
     )
-    return ", ".join([audit_record["action"], *details])
+    return ", ".join([audit_record.action, *details])
 
 
 def _summarize_names(names: list[str]) -> str:

@@ -14,6 +14,7 @@ from rich.text import Text
 
 from gtm.api.bulk import PERCENT, raise_late_error
 from gtm.api.client import REQUEST_TIMEOUT_S, ApiClient, ApiUnreachable, ResponseLost
+from gtm.api.decoding import decode
 from gtm.cli.commands.resources._agent_access import cluster_names, existing_clusters, update_agent_access
 from gtm.cli.commands.resources._undo_wait import (
     IntendedOption,
@@ -43,6 +44,7 @@ from gtm.cli.output import (
 )
 from gtm.cli.render.forecasts import show_failed_checks
 from gtm.cli.watch import Row
+from gtm.control.views.rows import GatewayRow
 from gtm.model.errors import ConfigError, GtmError
 from gtm.policy.finding import Severity, with_subjects
 from gtm.settings.yaml_parser import MAX_BYTES, MAX_DOCUMENTS
@@ -372,7 +374,9 @@ async def get(
     query = {"kind": canonical_kind, "namespace": namespace, "name": short_name}
     async with access.connect() as client:
         resources = await client.get("documents", **query)
-        gateways = await client.get("gateways") if query["kind"] == "EnvoyFilter" else []
+        gateways = (
+            decode(list[GatewayRow], await client.get("gateways")) if query["kind"] == "EnvoyFilter" else []
+        )
     if name and not resources:
         raise ConfigError([f"{kind} {name}: there is no such resource; see `gtm get`"])
 
@@ -390,12 +394,12 @@ async def get(
     show(resources[0] if name and len(resources) == 1 else resource_list, output, print_table)
 
 
-def nacks_of(resource_key: str, gateways: list[Row]) -> list[str]:
+def nacks_of(resource_key: str, gateways: list[GatewayRow]) -> list[str]:
     """Return the gateways that NACKed a resource, each with Envoy's message."""
     rejections = []
     for row in gateways:
-        nacks = [nack for nack in row["nacks"] if resource_key in nack["documents"]]
-        rejections += [f"{row['gateway']} of {row['cluster']}: {nack['message']}" for nack in nacks]
+        nacks = [nack for nack in row.nacks if resource_key in nack.documents]
+        rejections += [f"{row.gateway} of {row.cluster}: {nack.message}" for nack in nacks]
     return rejections
 
 

@@ -4,10 +4,11 @@
 from collections.abc import Sequence
 from typing import Annotated
 
-import msgspec
 import typer
 from rich.console import Console
 
+from gtm.api.decoding import decode
+from gtm.api.schemas.fleet import Status
 from gtm.cli.commands.traffic._peer_outcomes import describe_peers, missed_peers, require_every_peer
 from gtm.cli.commands.traffic.overrides import ForceOption, ReasonOption
 from gtm.cli.completion import complete_cluster, complete_service
@@ -58,8 +59,7 @@ async def failback(
     async with access.connect() as client:
         names = [str(await resolve_service(client, name, namespace)) for name in services or ()]
         if incident:
-            status = await client.get("status")
-            names += _services_of(incident, msgspec.convert(status.get("incidents", []), list[Incident]))
+            names += _services_of(incident, decode(Status, await client.get("status")).incidents)
         body = {"services": names, "cluster": cluster, "reason": reason, "force": force, "dry_run": dry_run}
         response = await client.post("failback", body)
 

@@ -11,6 +11,7 @@ from rich.console import Console
 from rich.text import Text
 
 from gtm.api.client import ApiClient
+from gtm.api.decoding import decode
 from gtm.cli.commands.inspect.status import overrides_table
 from gtm.cli.commands.traffic._peer_outcomes import describe_peers, missed_peers, require_every_peer
 from gtm.cli.commands.traffic.drain_wait import AddressDrainTracker, ClusterDrainTracker
@@ -35,6 +36,7 @@ from gtm.cli.output import (
     show_line,
 )
 from gtm.cli.render.forecasts import show_drain_advice, show_dry_run
+from gtm.control.views.rows import OverrideRow
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable
 from gtm.model.ids import Side
 from gtm.model.override import Action, is_address_or_host_name, scope_flag
@@ -349,7 +351,9 @@ async def list_overrides(access: ApiAccess, output: OutputOption = Output.TABLE)
             locked = "status unknown: etcd is unreachable"
 
     def print_table(console: Console) -> None:
-        console.print(overrides_table(overrides) if overrides else "no override is set")
+        console.print(
+            overrides_table(decode(list[OverrideRow], overrides)) if overrides else "no override is set"
+        )
         if locked:
             console.print(Text(f"locked {locked}", style="yellow"))
 

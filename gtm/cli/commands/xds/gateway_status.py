@@ -3,8 +3,10 @@
 
 import typer
 
+from gtm.api.decoding import decode
 from gtm.cli.commands.inspect.status import gateways_table
 from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, OutputOption, api_command, show
+from gtm.control.views.rows import GatewayRow
 
 
 @api_command
@@ -17,7 +19,8 @@ async def status(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
     Example: gtm xds status
     """
     async with access.connect() as client:
-        rows = await client.get("gateways")
-    show(rows, output, lambda console: console.print(gateways_table(rows)))
-    if any(row["state"] != "SYNCED" for row in rows):
+        response = await client.get("gateways")
+    rows = decode(list[GatewayRow], response)
+    show(response, output, lambda console: console.print(gateways_table(rows)))
+    if any(row.state != "SYNCED" for row in rows):
         raise typer.Exit(EXIT_FAILED)

@@ -3,13 +3,14 @@
 
 from collections import defaultdict
 from datetime import UTC, datetime
-from typing import Annotated, Any, get_args
+from typing import Annotated, get_args
 from urllib.parse import quote
 
 import typer
 from rich.console import Console
 
 from gtm.api.client import ApiClient
+from gtm.api.decoding import decode
 from gtm.cli.output import (
     EXIT_FAILED,
     ApiAccess,
@@ -20,8 +21,9 @@ from gtm.cli.output import (
     make_table,
     show,
 )
+from gtm.control.views.rows import GatewayRow
 from gtm.model.errors import ConfigError
-from gtm.model.log_levels import ALL_LOGGERS, DEFAULT_DURATION_S, MAX_DURATION_S, LogLevel
+from gtm.model.log_levels import ALL_LOGGERS, DEFAULT_DURATION_S, MAX_DURATION_S, GatewayLogLevels, LogLevel
 from gtm.model.syntax.quantity import parse_duration
 
 _LEVELS = get_args(LogLevel)
@@ -69,8 +71,9 @@ async def log(
             response = await client.post(path, {**override, "reason": reason})
         else:
             response = await (client.delete(path, {"reason": reason}) if reset else client.get(path))
-    show(response, output, lambda console: _print_log_levels(console, response))
-    if any(replica["error"] for replica in response["replicas"].values()):
+    report = decode(GatewayLogLevels, response)
+    show(response, output, lambda console: _print_log_levels(console, report))
+    if any(replica.error for replica in report.replicas.values()):
         raise typer.Exit(EXIT_FAILED)
 
 
@@ -94,7 +97,7 @@ def _parse_for(text: str | None) -> float:
 
 
 async def _log_levels_api_path(client: ApiClient, gateway: str) -> str:
-    gateways = [(row["cluster"], row["gateway"]) for row in await client.get("gateways")]
+    gateways = [(row.cluster, row.gateway) for row in decode(list[GatewayRow], await client.get("gateways"))]
     matches = [(cluster, name) for cluster, name in gateways if gateway in {name, f"{cluster}/{name}"}]
     if not matches:
         raise ConfigError([f"{gateway}: there is no such gateway; see `gtm xds status`"])
@@ -103,11 +106,11 @@ async def _log_levels_api_path(client: ApiClient, gateway: str) -> str:
     return f"gateways/{'/'.join(map(quote, matches[0]))}/log"
 
 
-def _print_log_levels(console: Console, report: dict[str, Any]) -> None:
+def _print_log_levels(console: Console, report: GatewayLogLevels) -> None:
     table = make_table("envoy", "level", "loggers")
-    for node_id, replica in report["replicas"].items():
+    for node_id, replica in report.replicas.items():
         loggers = defaultdict(list)
-        for name, level in replica["levels"].items():
+        for name, level in replica.levels.items():
             loggers[level].append(name)
         groups = sorted(loggers.items(), key=lambda group: len(group[1]))
         for level, names in groups[:-1]:
@@ -115,8 +118,8 @@ def _print_log_levels(console: Console, report: dict[str, Any]) -> None:
         if groups:
             table.add_row(node_id, groups[-1][0], "all others" if len(groups) > 1 else "all")
         else:
-            table.add_row(node_id, "unknown", replica["error"])
+            table.add_row(node_id, "unknown", replica.error)
     console.print(table)
-    if report["until_s"] is not None:
-        until = datetime.fromtimestamp(report["until_s"], UTC)
+    if report.until_s is not None:
+        until = datetime.fromtimestamp(report.until_s, UTC)
         console.print(f"The original levels return at {until:%H:%M:%S} UTC.")

@@ -4,7 +4,7 @@
 import msgspec
 import pytest
 from aiohttp import web
-from aiohttp.test_utils import TestClient, TestServer, make_mocked_request
+from aiohttp.test_utils import TestClient, TestServer
 
 from gtm.api.http.responses import error_middleware, json_response, query_choice, read_body
 from gtm.model.errors import ConfigError
@@ -12,16 +12,14 @@ from gtm.model.errors import ConfigError
 KINDS = ("Cluster", "GlobalService")
 
 
-@pytest.mark.parametrize(
-    ("query", "kind"), [("", ""), ("?kind=", ""), ("?kind=globalservice", "GlobalService")]
-)
-def test_a_kind_may_be_written_in_any_case_or_left_out(query: str, kind: str) -> None:
-    assert query_choice(make_mocked_request("GET", f"/{query}"), "kind", KINDS) == kind
+@pytest.mark.parametrize(("text", "kind"), [("", ""), ("globalservice", "GlobalService")])
+def test_a_kind_may_be_written_in_any_case_or_left_out(text: str, kind: str) -> None:
+    assert query_choice("kind", text, KINDS) == kind
 
 
 def test_a_misspelt_kind_is_no_empty_list() -> None:
     with pytest.raises(ConfigError, match=r"kind: GlobalServce is unknown \(known: Cluster, GlobalService\)"):
-        query_choice(make_mocked_request("GET", "/?kind=GlobalServce"), "kind", KINDS)
+        query_choice("kind", "GlobalServce", KINDS)
 
 
 class Change(msgspec.Struct):

@@ -16,7 +16,7 @@ from tests.unit.routing.worlds import world
 
 def labels(state, services=()):
     rows = with_health(cluster_views(state, compute_plan(state)[0]), state, services)
-    return {row["name"]: row["health"].label for row in rows}
+    return {row.name: row.health.label for row in rows}
 
 
 def override(action, at, **fields):

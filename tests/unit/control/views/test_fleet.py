@@ -56,11 +56,11 @@ def test_all_views_are_json_and_deterministic(world: World) -> None:
 
 
 def test_a_cluster_row_sums_its_own_reports(world: World) -> None:
-    rows = {row["name"]: row for row in fleet.cluster_views(world, compute_plan(world)[0])}
+    rows = {row.name: row for row in fleet.cluster_views(world, compute_plan(world)[0])}
     assert list(rows) == ["ap", "eu", "us"]
     eu = rows["eu"]
-    assert (eu["services"], eu["endpoints"], eu["healthy"], eu["liveness"]) == (1, 4, 4, "FRESH")
-    assert eu["gateways_in"] == ["eu-gw-1", "eu-gw-2"]
+    assert (eu.services, eu.endpoints, eu.healthy, eu.liveness) == (1, 4, 4, "FRESH")
+    assert eu.gateways_in == ["eu-gw-1", "eu-gw-2"]
 
 
 @pytest.mark.parametrize(
@@ -73,18 +73,18 @@ def test_a_gateway_that_fails_its_agents_check_on_both_listeners_is_not_in_rotat
     )
     reports = world.services[WEB].set("eu", replace(world.services[WEB]["eu"], served=served))
     world = world.evolve(services=world.services.set(WEB, reports))
-    rows = {row["name"]: row for row in fleet.cluster_views(world, compute_plan(world)[0])}
-    assert rows["eu"]["gateways_in"] == expected
+    rows = {row.name: row for row in fleet.cluster_views(world, compute_plan(world)[0])}
+    assert rows["eu"].gateways_in == expected
 
 
 def test_a_service_s_shares_are_those_of_all_sources_together(world: World) -> None:
     (row,) = fleet.share_views(world, compute_plan(world)[0])
-    assert row["service"] == str(WEB)
-    endpoints = {name: (one["healthy"], one["total"]) for name, one in row["clusters"].items()}
+    assert row.service == str(WEB)
+    endpoints = {name: (one.healthy, one.total) for name, one in row.clusters.items()}
     assert endpoints == dict.fromkeys(CLUSTERS, (4, 4))
-    assert sum(one["share"] for one in row["clusters"].values()) == pytest.approx(1, abs=0.001)
-    assert sum(one["unweighted_share"] for one in row["clusters"].values()) == pytest.approx(1, abs=0.001)
-    reasons = [one["reason"] for one in row["clusters"].values() if one["share"]]
+    assert sum(one.share for one in row.clusters.values()) == pytest.approx(1, abs=0.001)
+    assert sum(one.unweighted_share for one in row.clusters.values()) == pytest.approx(1, abs=0.001)
+    reasons = [one.reason for one in row.clusters.values() if one.share]
     assert reasons
     assert all(" " in reason and "{" not in reason for reason in reasons), "sentences for people"
 
@@ -92,8 +92,7 @@ def test_a_service_s_shares_are_those_of_all_sources_together(world: World) -> N
 def test_a_cluster_that_reports_nothing_has_a_row_too(world: World) -> None:
     bare = world.evolve(services=Map(), profiles=Map())
     assert all(
-        (row["services"], row["endpoints"]) == (0, 0)
-        for row in fleet.cluster_views(bare, compute_plan(bare)[0])
+        (row.services, row.endpoints) == (0, 0) for row in fleet.cluster_views(bare, compute_plan(bare)[0])
     )
 
 
@@ -108,10 +107,10 @@ def test_witness_rows_tell_who_may_vote(world: World) -> None:
     world = world.evolve(heartbeats=beats.set("eu", cut_off).delete("us"))
     ledger = ClusterLedger(silent=HeartbeatLoss(at=1.0))
     world = world.evolve(cluster_ledgers=world.cluster_ledgers.set("us", ledger))
-    rows = {row["name"]: row for row in fleet.witness_views(world)}
-    assert (rows["ap"]["may_vote"], rows["eu"]["may_vote"], rows["us"]["may_vote"]) == (True, False, False)
-    assert (rows["us"]["heartbeat"], rows["us"]["silent"]) == (False, True)
-    assert rows["m1"]["site"] == "eu"
+    rows = {row.name: row for row in fleet.witness_views(world)}
+    assert (rows["ap"].may_vote, rows["eu"].may_vote, rows["us"].may_vote) == (True, False, False)
+    assert (rows["us"].heartbeat, rows["us"].silent) == (False, True)
+    assert rows["m1"].site == "eu"
 
 
 def test_a_service_without_targets_says_why(world: World) -> None:
@@ -124,7 +123,7 @@ def test_a_service_without_targets_says_why(world: World) -> None:
         services=world.services.set(WEB, Map()),
     )
     rows = fleet.service_views(compute_plan(world)[0])
-    assert all(not row["targets"] and row["because"] for row in rows)
+    assert all(not row.targets and row.because for row in rows)
 
 
 def test_overrides_are_shown_with_the_time_they_still_last(world: World) -> None:
@@ -139,7 +138,7 @@ def test_overrides_are_shown_with_the_time_they_still_last(world: World) -> None
     endless = replace(override, expires_at=None)
     over = replace(override, expires_at=world.clock - 60)
     rows = fleet.override_views(world.evolve(overrides=Map({"c": over, "b": endless, "a": override})))
-    assert [(row["id"], row["remaining_s"]) for row in rows] == [("a", 60.0), ("b", None), ("c", 0.0)]
+    assert [(row.id, row.remaining_s) for row in rows] == [("a", 60.0), ("b", None), ("c", 0.0)]
 
 
 @pytest.mark.parametrize(
@@ -162,7 +161,7 @@ def test_overrides_are_shown_with_the_time_they_still_last(world: World) -> None
 def test_gateway_states(world: World, status: GatewayStatus, state: str) -> None:
     shown = world.evolve(gateways=Map({"eu": Map({"gw": status})}))
     (row,) = fleet.gateway_views(shown, {"eu": "d"})
-    assert (row["state"], row["assignment"]) == (state, "d")
+    assert (row.state, row.assignment) == (state, "d")
     assert len(_alarms(shown)) == (1 if state == "NACK" else 0)
 
 
@@ -218,9 +217,9 @@ def test_a_cluster_that_takes_no_traffic_alarms_nobody(world: World) -> None:
 
 def test_a_service_shows_every_report(world: World) -> None:
     view = fleet.service_view(world, WEB, compute_plan(world)[0].services[str(WEB)])
-    assert (view["service"], set(view["reports"])) == ("shop/web", {"eu", "us", "ap"})
+    assert (view.service, set(view.reports)) == ("shop/web", {"eu", "us", "ap"})
     unknown = fleet.service_view(world, ServiceKey("a", "b"), compute_plan(world)[0].services[str(WEB)])
-    assert unknown["reports"] == {}
+    assert unknown.reports == {}
 
 
 def test_a_wrong_clock_and_an_identity_that_is_kept_are_told(world: World) -> None:
@@ -245,8 +244,8 @@ def test_gateways_whose_assignment_is_withheld_are_not_synced(world: World) -> N
         gateways=Map({name: Map({"gw": status}) for name in ("eu", "us")}),
     )
     eu, us = fleet.gateway_views(withheld, {"eu": "last"})
-    assert (eu["state"], eu["why"]) == ("PENDING", "manager m2 withholds its configuration")
-    assert "withholds" not in us["why"]
+    assert (eu.state, eu.why) == ("PENDING", "manager m2 withholds its configuration")
+    assert "withholds" not in us.why
 
 
 @pytest.mark.parametrize(
@@ -261,7 +260,7 @@ def test_gateways_of_an_agent_without_manager_are_in_step_with_nothing(
         heartbeats=world.heartbeats.set("eu", beat), gateways=Map({"eu": Map({"gw": status})})
     )
     (row,) = fleet.gateway_views(cut_off, {})
-    assert (row["state"], row["since_s"]) == (state, since_s if state == "PENDING" else 0)
+    assert (row.state, row.since_s) == (state, since_s if state == "PENDING" else 0)
     assert [alarm.startswith("eu: its agent has had no manager for 40 s") for alarm in _alarms(cut_off)] == (
         [True] if NOW - since_s > UNSERVED_S else []
     )
@@ -272,7 +271,7 @@ def test_an_agents_last_word_is_not_taken_for_the_present(world: World) -> None:
     told = world.evolve(gateways=Map({"eu": Map({"gw": status})}))
     frozen = told.evolve(cluster_ledgers=Map({"eu": ClusterLedger(silent=HeartbeatLoss(at=1.0))}))
     rows = [*fleet.gateway_views(frozen, {}), *fleet.gateway_views(told, {}, etcd_connected=False)]
-    assert [(row["state"], row["why"]) for row in rows] == [
+    assert [(row.state, row.why) for row in rows] == [
         ("UNKNOWN", "its agent is silent"),
         ("UNKNOWN", "this manager can't reach etcd"),
     ]
@@ -281,4 +280,4 @@ def test_an_agents_last_word_is_not_taken_for_the_present(world: World) -> None:
 def test_a_service_for_each_host_counts_its_endpoints_once() -> None:
     cycle = next_cycle(Cycle(), ingress_world.world(ingress_world.zone(servicePerHost=True)))
     rows = fleet.cluster_views(cycle.world, cycle.plan)
-    assert [(row["services"], row["endpoints"]) for row in rows] == [(1, 2), (1, 2)]
+    assert [(row.services, row.endpoints) for row in rows] == [(1, 2), (1, 2)]

@@ -35,7 +35,7 @@ def named_check_stopped():
 
 def fra_row(world):
     rows = with_health(cluster_views(world, compute_plan(world)[0]), world, ())
-    return next(row for row in rows if row["name"] == "fra")
+    return next(row for row in rows if row.name == "fra")
 
 
 @pytest.mark.parametrize(
@@ -55,7 +55,7 @@ def test_every_view_says_unknown_and_the_answers_stay(state):
     plan, row = compute_plan(world)[0], fra_row(world)
     assert answers(world) == answers(running())
     assert describe_endpoints(row) == "0/2 healthy, 2 unknown"
-    assert (row["health"].level, row["health"].label) == ("warning", "unknown")
+    assert (row.health.level, row.health.label) == ("warning", "unknown")
     checks.update(0.0, world, plan)
     assert {each.state for each in checks.rows() if each.cluster == "fra"} == {"unchecked"}
     traffic.update(0.0, world, plan)
@@ -73,7 +73,7 @@ def test_the_summary_follows_the_votes_although_the_plan_stays():
 
 def test_one_witness_that_runs_the_check_is_enough():
     row = fra_row(stopped(FRA1, FRA2, sites="ab"))
-    assert (describe_endpoints(row), row["health"].label) == ("2/2 healthy", "healthy")
+    assert (describe_endpoints(row), row.health.label) == ("2/2 healthy", "healthy")
     assert describe_endpoints(fra_row(stopped(FRA1))) == "1/2 healthy, 1 unknown"
 
 
@@ -88,7 +88,7 @@ def test_a_target_whose_failure_has_no_quorum_is_not_healthy():
     world, traffic = voted(held, results(FRA1, FRA2), "a"), TrafficTable()
     plan, row = compute_plan(world)[0], fra_row(world)
     assert answers(world) == answers(running())
-    assert (describe_endpoints(row), row["health"].level) == ("0/2 healthy", "critical")
+    assert (describe_endpoints(row), row.health.level) == ("0/2 healthy", "critical")
     traffic.update(0.0, world, plan)
     assert (traffic.services()[0].health, traffic.services()[0].affected) == ("degraded", ["fra"])
     assert next(site for site in service_map(world, plan, WEB).sites if site.cluster == "fra").healthy == 0

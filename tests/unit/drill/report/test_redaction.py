@@ -4,7 +4,6 @@
 import json
 import time
 from base64 import b64encode, urlsafe_b64encode
-from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -14,14 +13,15 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from gtm.api.handlers import drills as handlers
-from gtm.api.handlers.rollback import AuditLog
-from gtm.api.handlers.timeline import TimelineReads
+from gtm.api.handlers.rollback import audit
+from gtm.api.handlers.timeline import timeline
+from gtm.api.http.pagination import Pager
 from gtm.control.drills.history import overview, read_drill
 from gtm.control.drills.repository import DrillRepository
 from gtm.control.notify.drills import DrillResults
 from gtm.control.notify.records import NotificationCheckpoint
 from gtm.control.timeline.events import EventKind, StoredEvent, TimelineStep
-from gtm.control.timeline.storage import EVENTS
+from gtm.control.timeline.storage import EVENTS, TimelineReader
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.drill.records import (
@@ -157,26 +157,24 @@ def test_no_generated_url_keeps_its_secret(start, host, word, place, token, text
 LINK = "see http://a.test/?token=s3cret"
 
 
-async def test_no_record_stores_the_secret_of_a_title_or_a_reason(keeper, monkeypatch):
-    async def call(handler, drill_id="", **body):
-        async def read_body(_request, body_type):
-            return msgspec.convert({"reason": LINK, **body}, type=body_type)
-
-        monkeypatch.setattr(handlers, "read_body", read_body)
-        response = await handler(SimpleNamespace(match_info={"id": drill_id}))
+async def test_no_record_stores_the_secret_of_a_title_or_a_reason(keeper):
+    async def checked(request):
+        response = await request
         await keeper.look()
         assert [each.key for each in (await keeper.store.list("")).entries if b"s3cret" in each.value] == []
-        return json.loads(response.body)
+        return response
 
-    monkeypatch.setattr(handlers, "actor_of", lambda _, reason, **__: Actor(name="ann", reason=reason))
-    api = handlers.DrillChanges(keeper, None)
+    repository, actor, why = DrillRepository(keeper), Actor(name="ann", reason=LINK), handlers.Why(LINK)
     spec = DRAIN.model_copy(update={"title": LINK})
-    await DrillRepository(keeper).record_rejection(spec, "nightly", ANN, LINK)
-    state = await call(api.begin, text=spec.model_dump_json(by_alias=True, exclude_none=True))
-    assert state["title"] == state["reason"] == "see http://a.test/?token=redacted"
-    await call(api.phase, state["id"], number=1)
-    for handler in (api.abort, api.restore, api.stop, api.allow):
-        await call(handler, state["id"])
+    await repository.record_rejection(spec, "nightly", ANN, LINK)
+    wanted = handlers.Wanted(reason=LINK, text=spec.model_dump_json(by_alias=True, exclude_none=True))
+    state = await checked(handlers.begin(keeper, repository, wanted, actor))
+    assert state.title == state.reason == "see http://a.test/?token=redacted"
+    await checked(handlers.phase(repository, state.id, handlers.Entering(number=1, reason=LINK), actor))
+    await checked(handlers.abort(repository, state.id, why, actor))
+    await checked(handlers.restore(repository, state.id, handlers.DrillRestoreRequest(LINK), actor))
+    await checked(handlers.stop(repository, why, actor))
+    await checked(handlers.allow(repository, why, actor))
 
 
 @pytest.mark.parametrize("length", [170, 173, 177, 178, 181])
@@ -200,11 +198,11 @@ async def test_an_earlier_title_and_reason_are_redacted_when_read(keeper, state)
     actor = Actor(name="ann", reason=LINK)
     await transactions.commit(store, keeper.world, [], puts, actor, "begin-drill", {"title": LINK})
     checkpoint = NotificationCheckpoint(sequence=0, position=keeper.world.position, changes="")
-    request = make_mocked_request("GET", "/")
+    pager = Pager(make_mocked_request("GET", "/"))
     shown = {
         "history": await overview(store, keeper.world.clock),
-        "audit": (await AuditLog(keeper).audit(request)).body,
-        "timeline": (await TimelineReads(keeper).timeline(request)).body,
+        "audit": (await audit(keeper, pager)).body,
+        "timeline": (await timeline(keeper, TimelineReader(store), pager)).body,
         "notification": await DrillResults(store).read(checkpoint, keeper.world.clock),
     }
     assert [name for name, each in shown.items() if "s3cret" in str(each) or "token=" not in str(each)] == []

@@ -8,7 +8,8 @@ import msgspec
 import pytest
 from aiohttp.test_utils import make_mocked_request
 
-from gtm.api.handlers.rollback import AuditLog
+from gtm.api.handlers.rollback import audit
+from gtm.api.http.pagination import Pager
 from gtm.api.settings import RetentionSettings
 from gtm.control.drills.history import overview
 from gtm.control.errors import NotFound
@@ -167,15 +168,15 @@ async def test_managers_that_prune_beside_a_writer_report_no_fault():
 async def test_pages_lead_through_a_pruned_log_with_a_gap():
     store, _ = await pruned_log()
     await store.commit([], [Delete(audit_log.key_of(number)) for number in (25, 26, 27)])
-    log, url, pages = AuditLog(StoreOwner(store)), "/audit?limit=3", []
+    manager, url, pages = StoreOwner(store), "/audit?limit=3", []
     while url:
-        response = await log.audit(make_mocked_request("GET", url))
-        pages.append([row["record"] for row in msgspec.json.decode(response.body)])
+        response = await audit(manager, Pager(make_mocked_request("GET", url)))
+        pages.append([row.record for row in response.body])
         url = response.headers.get("Link", "<>").partition(">")[0][1:]
     assert pages == [[30, 29, 28], [24, 23, 22], [21]]
     for after in ("20", "26", "x", "0", "9" * 30):
         with pytest.raises(NotFound):
-            await log.audit(make_mocked_request("GET", f"/audit?after={after}"))
+            await audit(manager, Pager(make_mocked_request("GET", f"/audit?after={after}")))
 
 
 async def test_a_rollback_of_a_pruned_record_says_so():

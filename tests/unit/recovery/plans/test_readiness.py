@@ -4,7 +4,7 @@
 import pytest
 from msgspec.structs import replace
 
-from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.api.handlers.fleet import WhatIf
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.control.notify.conditions import FleetAlertConditions, track_conditions
 from gtm.model.document import CapacityPart
@@ -38,6 +38,7 @@ from tests.support.standby_fleet import (
     web,
     without_plan,
 )
+from tests.support.whatif import whatif_json
 from tests.unit.incidents.test_single_active import incidents
 from tests.unit.routing import worlds
 
@@ -239,7 +240,7 @@ def test_doctor_asks_for_a_ready_plan_instead_of_another_cluster():
     [(PASSED, ["eu"], "ready"), (FAILED, ["eu"], "not-ready"), (PASSED, ["eu", "us"], "not-ready")],
 )
 def test_whatif_replaces_an_outage_only_with_a_recovery_that_would_work(result, lost, state):
-    forecast = _forecast(settle_ledgers(checked(fleet(), result)), WhatIf(without=lost), {}, ANY_OBSERVER)
+    forecast = whatif_json(settle_ledgers(checked(fleet(), result)), WhatIf(without=lost), {}, ANY_OBSERVER)
     assert [entry["state"] for entry in forecast["recoveries"]] == [state]
     assert bool(forecast["outcomes"]) == (state != "ready")
 
@@ -251,7 +252,7 @@ def test_a_forecast_says_nothing_about_dns_for_a_database_without_hosts(lost, ha
     db = db.model_copy(update={"spec": db.spec.model_copy(update={"hosts": ()})})
     served = replace(world.services[DB]["eu"].served, public=())
     world = with_reports(restore_world(world, {keys.document(db.key): db}), "eu", [DB], served=served)
-    forecast = _forecast(settle_ledgers(world), WhatIf(without=[lost]), {}, ANY_OBSERVER)
+    forecast = whatif_json(settle_ledgers(world), WhatIf(without=[lost]), {}, ANY_OBSERVER)
     outcomes = " ".join(text for text in forecast["outcomes"] if text.startswith("shop/db "))
     assert "DNS" not in outcomes
     assert bool(outcomes) == has_outage

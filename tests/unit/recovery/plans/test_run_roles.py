@@ -125,10 +125,10 @@ async def test_the_status_shows_operators_why_the_new_primary_is_not_writable(
         return sim.results[order_id]
 
     monkeypatch.setattr(recovery_status, "HookOrders", lambda *_: SimpleNamespace(result=result))
-    reads = recovery_status.RecoveryReads(SimpleNamespace(connected=True, store=None, signer=None))
+    manager = SimpleNamespace(connected=True, store=None, signer=None)
     (plan,) = fleet_readiness(sim.world).values()
     caller = Caller(name="me", role=role, auth_method=next(iter(AuthMethod)))
-    (check,) = (await reads._detailed(sim.world, plan, caller)).checks
+    (check,) = (await recovery_status._detailed(manager, sim.world, plan, caller)).checks
     assert (check.cluster, check.passed, check.has_reasons, check.reasons) == ("us", False, True, reasons)
 
 

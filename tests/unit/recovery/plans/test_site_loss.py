@@ -3,7 +3,7 @@
 
 import pytest
 
-from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.api.handlers.fleet import WhatIf
 from gtm.model.document import GlobalService, Routing
 from gtm.model.outage import MemberHealth
 from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER, Observer
@@ -13,6 +13,7 @@ from gtm.routing.simulation.scenarios import settle_and_plan, settle_ledgers, wi
 from gtm.store.fold import restore_world
 from tests.support import standby_fleet, targets
 from tests.support.single_active_fleet import silent
+from tests.support.whatif import whatif_json
 from tests.unit.routing import worlds
 
 TARGETS = [{"cluster": "eu", "address": "192.0.2.1"}, {"cluster": "us", "address": "198.51.100.1"}]
@@ -93,7 +94,7 @@ def test_a_service_that_holds_its_answers_needs_a_takeover():
 
 def test_a_loss_that_nothing_detects_is_named_as_whatif_names_it():
     world = web_fleet(healthCheck=None)
-    (sentence,) = _forecast(settle_ledgers(world), WhatIf(without=["eu"]), {}, ANY_OBSERVER)["undetected"]
+    (sentence,) = whatif_json(settle_ledgers(world), WhatIf(without=["eu"]), {}, ANY_OBSERVER)["undetected"]
     eu = answer(world, "eu")
     assert (eu.reasons, eu.commands) == ((sentence,), (FORCE_DOWN,))
 
@@ -148,7 +149,7 @@ def loaded_fleet(rps):
 )
 def test_the_answer_is_yes_only_if_whatif_agrees(state, members, result, readiness):
     world = settle_ledgers(state())
-    verdict = _forecast(world, WhatIf(without=["eu"]), {}, ANY_OBSERVER, members)["verdict"]
+    verdict = whatif_json(world, WhatIf(without=["eu"]), {}, ANY_OBSERVER, members)["verdict"]
     eu = answer(world, "eu", members)
     assert (verdict["result"], eu.state) == (result, readiness), verdict
     assert readiness == "ready" or eu.reasons[0].startswith(verdict["summary"])

@@ -4,7 +4,7 @@
 import pytest
 from msgspec.structs import replace
 
-from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.api.handlers.fleet import WhatIf
 from gtm.model.outage import MemberHealth
 from gtm.model.override import Action, Override
 from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER
@@ -14,6 +14,7 @@ from gtm.routing.guards.overrides import check_override
 from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.routing.simulation.scenarios import full_drain, with_drain, with_override_changes
 from tests.support.targets import FRA1, FRA2, NYC, TARGETS, fleet, results, service, silenced, voted
+from tests.support.whatif import whatif_json
 
 ORDER = {"order": ["fra", "nyc"]}
 
@@ -32,7 +33,7 @@ def forced_up(cluster, *failing):
 
 
 def whatif(world, etcd=None, **change):
-    return _forecast(world, WhatIf(**change), {}, ANY_OBSERVER, etcd)
+    return whatif_json(world, WhatIf(**change), {}, ANY_OBSERVER, etcd)
 
 
 def can_lose(world, site):

@@ -6,12 +6,13 @@ import io
 import pytest
 from rich.console import Console
 
-from gtm.api.handlers.fleet import WhatIf, _forecast
+from gtm.api.handlers.fleet import WhatIf
 from gtm.cli.render.forecasts import is_survivable, show_whole_forecast
 from gtm.model.document import ClusterLimitsPart
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss
 from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER, Observer
 from gtm.routing.simulation.scenarios import without_cluster
+from tests.support.whatif import whatif_json
 from tests.unit.routing.simulation.test_impact import fleet
 
 CALM = {"eu": 30, "us": 30, "ap": 30}
@@ -19,7 +20,7 @@ CALM = {"eu": 30, "us": 30, "ap": 30}
 
 
 def whatif(world, observer=ANY_OBSERVER, **change):
-    return _forecast(world, WhatIf(**change), {}, observer)
+    return whatif_json(world, WhatIf(**change), {}, observer)
 
 
 def loads(forecast):

@@ -9,7 +9,7 @@ import pytest
 from gtm.cli.commands.traffic import drain_wait
 from gtm.cli.commands.traffic.drain_wait import describe_remaining_traffic, unsynced_gateways
 from gtm.control.views.address_checks import CheckTable
-from gtm.control.views.fleet import service_views
+from gtm.control.views.fleet import service_views, to_json_value
 from gtm.dns.answer_table.table import Records
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.publish.desired import DesiredName
@@ -151,7 +151,7 @@ class UnresolvedTargetsApi:
         after = TargetVotes(targets={"us.test": {"192.0.2.2": AddressVote(True)}}, errors=("eu.test",))
         self.worlds = [voted(world, votes, "a") for votes in (before, after)]
         self.plans = [compute_plan(world)[0] for world in self.worlds]
-        self.rows = [service_views(plan) for plan in self.plans]
+        self.rows = [to_json_value(service_views(plan)) for plan in self.plans]
         self.checks, self.publications = CheckTable(), []
 
     async def get(self, path, service="", find=""):
