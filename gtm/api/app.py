@@ -21,14 +21,13 @@ from gtm.api.http.responses import error_middleware
 from gtm.api.http.route import MAX_BODY_BYTES
 from gtm.api.readiness import readiness_middleware
 from gtm.api.routes import ROUTES
+from gtm.control.api_backend import ApiBackend
 from gtm.control.drills.history import DrillSummaryCache
 from gtm.control.drills.local_runner import InProcessDrills
 from gtm.control.drills.repository import DrillRepository
-from gtm.control.manager_protocol import Manager, StartsGradually
-from gtm.control.peer_protocol import drill_repository
+from gtm.control.manager import Manager
 from gtm.control.timeline.storage import TimelineReader
 from gtm.control.views.decision_buffer import DecisionBuffer
-from gtm.control.views.service_metrics import ExportsServices
 from gtm.control.views.share_history import ShareHistory
 from gtm.control.writes.bulk import BulkRecovery
 from gtm.control.writes.target_checks import TargetChecks
@@ -36,7 +35,7 @@ from gtm.control.writes.target_checks import TargetChecks
 __all__ = ["MAX_BODY_BYTES", "api_application", "health_application"]
 
 
-def health_application(manager: Manager, registry: CollectorRegistry) -> web.Application:
+def health_application(manager: ApiBackend, registry: CollectorRegistry) -> web.Application:
     """Return the application for kubelets and Prometheus. It is public and has no routing data."""
     application = _base_application([])
     _add_health(application, manager, registry)
@@ -44,7 +43,7 @@ def health_application(manager: Manager, registry: CollectorRegistry) -> web.App
 
 
 def api_application(
-    manager: Manager,
+    manager: ApiBackend,
     registry: CollectorRegistry,
     *,
     authenticator: Authenticator,
@@ -69,10 +68,11 @@ def api_application(
     application.router.add_get("/.gtm/ready", _ok)
     dependencies: Dependencies = {
         Manager: manager,
+        ApiBackend: manager,
         Publisher | None: publisher,
         Federator | None: federator,
         DecisionBuffer: decisions,
-        DrillRepository: drill_repository(manager),
+        DrillRepository: manager.drill_repository(),
         DrillSummaryCache: DrillSummaryCache(manager.store),
         FleetCache: FleetCache(manager),
         InProcessDrills: local_drills,
@@ -85,15 +85,15 @@ def api_application(
     return application
 
 
-def _add_health(application: web.Application, manager: Manager, registry: CollectorRegistry) -> None:
+def _add_health(application: web.Application, manager: ApiBackend, registry: CollectorRegistry) -> None:
     async def ready(_request: web.Request) -> web.Response:
-        if isinstance(manager, StartsGradually) and (wait := manager.startup_wait()):
+        if wait := manager.startup_wait():
             return web.Response(text=wait + "\n", status=503)
         state = "serving" if manager.ready else "no state yet"
         return web.Response(text=state + "\n", status=200 if manager.ready else 503)
 
     async def metrics(_request: web.Request) -> web.Response:
-        service_metrics = await manager.service_metrics() if isinstance(manager, ExportsServices) else b""
+        service_metrics = await manager.service_metrics()
         body = generate_latest(registry) + service_metrics
         return web.Response(body=body, content_type="text/plain", charset="utf-8")
 

@@ -16,9 +16,8 @@ from gtm.api.client import CURRENT_STATE_HEADER
 from gtm.api.http.responses import Handler, error_response
 from gtm.api.http.route import ApiRoute, declared_route
 from gtm.api.roles import Role
-from gtm.control.manager_protocol import Manager, wait_for_revision, wait_for_state
-from gtm.control.plan_time import is_plan_time_stopped
-from gtm.control.views.alerts import tracker_of
+from gtm.control.api_backend import ApiBackend
+from gtm.control.manager import wait_for_revision, wait_for_state
 from gtm.control.writes import audit_store
 from gtm.model.errors import StoreUnavailable
 
@@ -34,7 +33,7 @@ class _DryRun(msgspec.Struct):
     dry_run: bool = False
 
 
-def readiness_middleware(manager: Manager) -> Middleware:
+def readiness_middleware(manager: ApiBackend) -> Middleware:
     """Delay a request until `manager` has current state, and respond with 503 if it cannot be served."""
 
     @web.middleware
@@ -47,7 +46,7 @@ def readiness_middleware(manager: Manager) -> Middleware:
         if CURRENT_STATE_HEADER in request.headers or await _is_change(request, route):
             if problem := await _catch_up(manager, route.wait_for_earlier_changes_s):
                 return _not_ready_response(manager, f"{problem}. Nothing was changed")
-            await wait_for_state(manager, lambda _world: not is_plan_time_stopped(manager), _TICK_WAIT_S)
+            await wait_for_state(manager, lambda _world: not manager.is_plan_time_behind(), _TICK_WAIT_S)
         elif manager.connected:
             await _catch_up(manager, _READ_WAIT_S)
         return await _handle(manager, request, handler)
@@ -55,7 +54,7 @@ def readiness_middleware(manager: Manager) -> Middleware:
     return require_state
 
 
-async def _handle(manager: Manager, request: web.Request, handler: Handler) -> web.StreamResponse:
+async def _handle(manager: ApiBackend, request: web.Request, handler: Handler) -> web.StreamResponse:
     """Add the advice for an etcd outage to the error of a read."""
     try:
         return await handler(request)
@@ -65,7 +64,7 @@ async def _handle(manager: Manager, request: web.Request, handler: Handler) -> w
         raise StoreUnavailable(f"{error}{_outage_advice(manager)}") from error
 
 
-async def _catch_up(manager: Manager, timeout_s: float) -> str:
+async def _catch_up(manager: ApiBackend, timeout_s: float) -> str:
     """Wait until the manager's state includes every finished change. Return why it does not, or ""."""
     problem = f"etcd did not respond to {manager.name}"
     try:
@@ -89,7 +88,7 @@ async def _is_change(request: web.Request, route: ApiRoute) -> bool:
         return False  # the handler rejects this body
 
 
-def _not_ready_response(manager: Manager, problem: str) -> web.Response:
+def _not_ready_response(manager: ApiBackend, problem: str) -> web.Response:
     """Return a 503 whose `Retry-After` tells a client that it can safely repeat the request."""
     message = f"{problem}. Try again, or check `gtm status` and etcd{_outage_advice(manager)}"
     response = error_response(503, "unavailable", [message])
@@ -97,13 +96,13 @@ def _not_ready_response(manager: Manager, problem: str) -> web.Response:
     return response
 
 
-def _outage_advice(manager: Manager) -> str:
+def _outage_advice(manager: ApiBackend) -> str:
     """Return a further line for an error message, if an etcd outage has become an incident."""
-    outages = (each for each in tracker_of(manager).latest if each.kind == "etcd-unreachable")
+    outages = (each for each in manager.incident_tracker.latest if each.kind == "etcd-unreachable")
     return "".join(f"\n{incident.summary}. {incident.next_step}" for incident in outages)
 
 
-async def _becomes_ready(manager: Manager) -> bool:
+async def _becomes_ready(manager: ApiBackend) -> bool:
     planned = asyncio.Event()
     unsubscribe = manager.subscribe(lambda _cycle: planned.set())
     try:

@@ -2,9 +2,8 @@
 """What the API needs from the peers of a `gtm up` node. `gtm.standalone.peers` implements it."""
 
 from collections.abc import Mapping, Sequence
-from typing import Protocol, runtime_checkable
+from typing import Protocol
 
-from gtm.control.manager_protocol import Manager
 from gtm.control.writes.transactions import Actor
 from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.forwarded_changes import OverrideSelector, PeerOutcome
@@ -49,19 +48,3 @@ class Peers(Protocol):
     async def leaves_to_peer(self, plan: DrillPlan) -> bool:
         """Return whether another node starts this scheduled drill."""
         ...
-
-
-@runtime_checkable
-class _MayHavePeers(Protocol):
-    def peers(self) -> Peers | None: ...
-
-
-def peers_of(manager: object) -> Peers | None:
-    """Return None in a fleet, and for a node that lists no peers."""
-    return manager.peers() if isinstance(manager, _MayHavePeers) else None
-
-
-def drill_repository(manager: Manager) -> DrillRepository:
-    """Return the repository through which a drill runs."""
-    peers = peers_of(manager)
-    return peers.drills if peers else DrillRepository(manager)

@@ -25,8 +25,9 @@ from gtm.api.app import api_application
 from gtm.api.auth.middleware import Authenticator
 from gtm.api.client import REQUEST_TIMEOUT_S, ApiClient
 from gtm.api.roles import AuthMethod, Caller, Role
+from gtm.control.api_backend import ApiBackend
 from gtm.identity.sources.expiry import require_valid_etcd
-from gtm.identity.sources.svid_files import Identity, IdentityFiles
+from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.identity.spiffe_id import OPERATOR
 from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.errors import ConfigError, StoreUnavailable
@@ -36,7 +37,10 @@ from gtm.model.world import World
 from gtm.monitor.witness.peer_lineages import PeerLineages
 from gtm.runtime.waiting import cancel_and_wait, wait_for_event
 from gtm.store.etcd.channel import EtcdClientConfig, TlsFiles
+from gtm.store.etcd.compaction import EtcdMaintenance
 from gtm.store.etcd.fenced_store import FencedEtcdStore
+from gtm.store.etcd.space import Database
+from gtm.store.etcd.store import EtcdStore
 from gtm.store.follower import Follower
 from gtm.store.known_lineages import KnownLineages
 from gtm.store.protocol import Store
@@ -56,8 +60,8 @@ class FixedCallerAuthenticator(Authenticator):
         return self._fixed_caller
 
 
-class BreakGlassBackend:
-    """A gtm.control.manager_protocol.Manager that plans locally and writes only what API requests ask for."""
+class BreakGlassBackend(ApiBackend):
+    """Plans locally, and writes only what API requests ask for."""
 
     name = "break-glass"
     heartbeat_s = 5.0
@@ -103,10 +107,6 @@ class BreakGlassBackend:
         """Return whether the plan reflects the latest state."""
         return self.ready and self._cycle.settled and not self._wake.is_set()
 
-    def assignment_digests(self) -> dict[str, str]:
-        """Return no digests, because no agent is served."""
-        return {}
-
     def faults(self) -> list[Problem]:
         """Return no errors, because a planning failure ends the command."""
         return []
@@ -117,9 +117,13 @@ class BreakGlassBackend:
             "connected directly to etcd; changes affect traffic only once a manager or DNS node reads them"
         ]
 
-    def signer(self) -> Identity | None:
-        """Return None, because agents trust only managers' signatures."""
-        return None
+    async def measured_database(self) -> Database | None:
+        """Measure on request, because no monitor runs."""
+        if not isinstance(self.store, EtcdStore):
+            return None
+        maintenance = EtcdMaintenance(self.store, CollectorRegistry(), retention_s=None)
+        await maintenance.step()
+        return maintenance.database
 
     def subscribe(self, listener: Callable[[object], None]) -> Callable[[], None]:
         self._listeners.add(listener)

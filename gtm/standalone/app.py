@@ -16,7 +16,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.api.app import api_application, health_application
 from gtm.api.auth.middleware import OwnerAuthenticator
-from gtm.control.manager_protocol import ResourceFile
+from gtm.control.manager import ResourceFile, wait_for_state
 from gtm.control.peer_protocol import Peers
 from gtm.control.views.alerts import FleetMetrics
 from gtm.control.writes.transactions import Actor
@@ -57,6 +57,8 @@ _DEFERRED = ("witnesses/", "ledger/", "elections/", keys.CLOCK)
 _FIRST_ANSWER_S = 30.0
 _TAKEOVER_S = STEP_TIMEOUT_S - 10
 _SMALL_GEOIP_FILE_S = 2.0
+_NEW_OVERRIDE_S = 10.0
+"""How long a new override may take to reach the state."""
 _TIMER_SAVE_INTERVAL_S = 10.0
 
 _log = structlog.get_logger()
@@ -102,7 +104,7 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         assert self._dns is not None
         self.pool: WorkerPool = self._dns.pool
         self._removed_names = RemovedNamesSaver(store, self._dns.pool.removed_names)
-        self._registry.register(FleetMetrics(self))
+        self._registry.register(FleetMetrics(self, self.incident_tracker))
         assert self._publications is not None
         self._publications.on_takeover(PublicationTakeover(self).adopt)
         listeners, pool = [(address.host, address.port) for address in settings.dns.listen], self._dns.pool
@@ -157,10 +159,8 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
         """A drill is back to normal only once the peers are, too."""
         return super().settled() and not (self._forwarder and self._forwarder.drills.awaits_restore)
 
-    def database(self) -> None:
-        """Tell the API that there is no etcd to measure."""
-
     async def check_name_servers(self, override_id: str) -> list[NameServerCheck]:
+        await wait_for_state(self, lambda world: override_id in world.overrides, _NEW_OVERRIDE_S)
         await self._until_answering()  # Behind NAT or a wildcard address, this node also asks itself.
         return await self._drain_monitor.check(override_id)
 
@@ -181,9 +181,6 @@ class StandaloneApp(PlanningNode[StandaloneSettings]):
             nodes=self._node_monitor.nodes,
             disagreements=self._peer_answers.disagreements,
         )
-
-    def outage_checks(self) -> None:
-        """Tell the API that the embedded store has no outages."""
 
     def faults(self) -> list[Problem]:
         """Return each current failure to load, plan, publish or save."""

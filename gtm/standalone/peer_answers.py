@@ -15,7 +15,7 @@ from ipaddress import ip_address
 
 import msgspec
 
-from gtm.control.manager_protocol import Manager, wait_for_state
+from gtm.control.manager import Manager, wait_for_state
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.dns.supervisor.secondary_poll import read_records

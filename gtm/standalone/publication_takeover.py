@@ -5,7 +5,7 @@ import asyncio
 import math
 import uuid
 
-from gtm.control.manager_protocol import Manager, wait_for_revision
+from gtm.control.manager import Manager, wait_for_revision
 from gtm.control.writes.transactions import Actor, commit
 from gtm.dns.protocol.name import name_from_text
 from gtm.dns.publish.report import PublishFault

@@ -7,7 +7,6 @@ import pytest
 from envoy.config.endpoint.v3.endpoint_pb2 import ClusterLoadAssignment
 
 from gtm.control.diagnostics.service_health import impairment_problems
-from gtm.control.views.alerts import active_alerts
 from gtm.health.shift_timing import may_be_due
 from gtm.model.document.gray_failure import GrayFailurePart
 from gtm.model.override import Action
@@ -24,7 +23,7 @@ from gtm.xds.translator.priorities import (
 )
 from tests.simulation.gray_loop import SHIFT, SIX, THREE, TWO, Loop, shifted, signal
 from tests.support.fleet_records import CLIENTS, WEB, report
-from tests.unit.api.test_reference import Nobody
+from tests.support.static_manager import StaticManager, active_alerts
 from tests.unit.routing import worlds
 
 STRATEGIES = {
@@ -71,7 +70,7 @@ def test_the_default_alerts_and_moves_nothing():
     before = loop.plan.services[str(WEB)].digest()
     loop.errors["eu"] = 0.35
     loop.run(30)
-    manager = Nobody()
+    manager = StaticManager()
     manager.world, manager.plan = loop.world, loop.plan
     (problem,) = (alert for alert in active_alerts(manager) if "shop/web" in alert)
     assert problem.startswith(
@@ -196,7 +195,7 @@ def test_a_cluster_that_answers_404_at_once_is_named_and_gets_no_more_traffic(gr
     loop.edit = lambda signals: {"eu": signal(400, ms=400, by_outcome=True), "us": rejecting}
     loop.run(100)
     assert loop.history == [100]
-    manager = Nobody()
+    manager = StaticManager()
     manager.world, manager.plan = loop.world, loop.plan
     (alert,) = (alert for alert in active_alerts(manager) if "shop/web" in alert)
     assert alert.startswith("shop/web answers 4xx in us: 100.0 % of 400 requests, against 0.0 %")

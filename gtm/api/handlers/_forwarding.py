@@ -6,8 +6,7 @@ from collections.abc import Awaitable, Mapping, Sequence
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
-from gtm.control.manager_protocol import Manager
-from gtm.control.peer_protocol import peers_of
+from gtm.control.api_backend import ApiBackend
 from gtm.control.writes.transactions import Actor, new_override_id
 from gtm.model.errors import NotSaved
 from gtm.model.forecast_verdict import ForecastResult, ForecastVerdict
@@ -16,13 +15,13 @@ from gtm.model.override import Override
 
 
 async def dry_run_on_peers(
-    manager: Manager,
+    manager: ApiBackend,
     added: Sequence[Override],
     removed_ids: Sequence[str] = (),
     selectors: Sequence[OverrideSelector] = (),
 ) -> tuple[PeerOutcome, ...] | UnsetType:
     """Return the `peers` field of a dry run's response, if there are peers."""
-    peers = peers_of(manager)
+    peers = manager.peers()
     by_id = {new_override_id(override): override for override in added}
     return tuple(await peers.change_overrides(None, by_id, removed_ids, selectors)) if peers else UNSET
 
@@ -38,7 +37,7 @@ def with_missed_peers(verdict: ForecastVerdict, outcomes: Sequence[PeerOutcome])
 
 
 async def write_and_forward(
-    manager: Manager,
+    manager: ApiBackend,
     local_write: Awaitable[object] | None,
     actor: Actor,
     added: Mapping[str, Override],
@@ -46,7 +45,7 @@ async def write_and_forward(
     selectors: Sequence[OverrideSelector] = (),
 ) -> tuple[PeerOutcome, ...] | UnsetType:
     """Return the response's `peers` field, if there are peers. They get no change that this node rejects."""
-    peers = peers_of(manager)
+    peers = manager.peers()
     try:
         if local_write is not None:
             await local_write

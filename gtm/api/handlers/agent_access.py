@@ -4,7 +4,7 @@
 from msgspec import Struct
 
 from gtm.api.adapter import Routes
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes.agent_access import endpoints_with_users
 from gtm.incidents.agent_access import mismatched_access
 from gtm.model.agent_access import AccessState

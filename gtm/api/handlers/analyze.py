@@ -12,7 +12,7 @@ from msgspec import Struct
 from gtm.api.adapter import Routes
 from gtm.api.http.route import MAX_MANIFEST_BYTES
 from gtm.api.roles import Role
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes.findings import findings_of, gateway_use_of
 from gtm.control.writes.plan_change import with_changes_applied
 from gtm.control.writes.site_rules import check_site_rules

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from gtm.api.adapter import Routes
 from gtm.api.http.responses import Unavailable
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.dns.geo.maxmind import look_up_geoip_place
 from gtm.model.errors import ConfigError
 

@@ -16,6 +16,7 @@ from gtm.api.http.route import REASON, REASON_IF_FORCED, JsonSchema
 from gtm.api.roles import Caller, Role, namespace_error
 from gtm.api.schemas.forecasts import DrillForecast, DrillWhole
 from gtm.api.schemas.responses import Answered, Drills, Entered, Removed
+from gtm.control.api_backend import ApiBackend
 from gtm.control.drills import history
 from gtm.control.drills.aftermath import read_routing_after
 from gtm.control.drills.clients import plan_drill_clients
@@ -24,8 +25,6 @@ from gtm.control.drills.local_runner import InProcessDrills
 from gtm.control.drills.recovery_runs import advance_recovery
 from gtm.control.drills.repository import DrillRepository
 from gtm.control.errors import NotFound
-from gtm.control.manager_protocol import Manager
-from gtm.control.peer_protocol import peers_of
 from gtm.control.views.dates import run_with_dates, with_dates
 from gtm.control.views.readiness import observer_of
 from gtm.control.writes.transactions import Actor
@@ -113,7 +112,7 @@ routes = Routes()
 
 
 @routes.get("drills")
-async def overview(manager: Manager, index: history.DrillSummaryCache, pager: Pager) -> Page[Drills]:
+async def overview(manager: ApiBackend, index: history.DrillSummaryCache, pager: Pager) -> Page[Drills]:
     """List the running and past drills, and show whether drills are stopped."""
     overview = await index.overview(manager.world.clock)
     page = pager.page(overview["drills"], lambda row: str(row["id"]))
@@ -121,7 +120,7 @@ async def overview(manager: Manager, index: history.DrillSummaryCache, pager: Pa
 
 
 @routes.get("drills/{id}")
-async def one(manager: Manager, id_: str) -> DrillWhole:
+async def one(manager: ApiBackend, id_: str) -> DrillWhole:
     """Show one drill. Once it has ended, also show its report and whether routing is back."""
     drill = await history.read_drill(manager.store, id_)
     routing = await read_routing_after(manager, drill)
@@ -130,7 +129,7 @@ async def one(manager: Manager, id_: str) -> DrillWhole:
 
 
 @routes.post("drills/forecast", _TEXT_OR_PLAN, required_role=Role.VIEWER)
-async def forecast(manager: Manager, caller: Caller, body: Wanted) -> DrillForecast:
+async def forecast(manager: ApiBackend, caller: Caller, body: Wanted) -> DrillForecast:
     """Forecast a drill and run its safety checks. Nothing is changed."""
     scenario = _scenario_of(body, manager.world)
     assessment = await DrillRepository(manager).assess(scenario.spec, is_lab=body.lab)
@@ -138,7 +137,7 @@ async def forecast(manager: Manager, caller: Caller, body: Wanted) -> DrillForec
     now = manager.world.clock
     unforceable = await start_blockers(store, now, forced=True)
     failed_checks = [*(unforceable or await start_blockers(store, now)), *assessment.refusals]
-    if peers := peers_of(manager):
+    if peers := manager.peers():
         spec = DrillPlanSpec.model_validate(assessment.scenario)
         peer_checks, peer_obstacles = await peers.check_drill(spec, is_lab=body.lab)
         failed_checks += [*peer_obstacles, *peer_checks]
@@ -170,7 +169,7 @@ async def forecast(manager: Manager, caller: Caller, body: Wanted) -> DrillForec
 
 
 @routes.post("drills", REASON, _TEXT_OR_PLAN, query_parameters=PAGE_PARAMETERS)  # accepted, but ignored
-async def begin(manager: Manager, repository: DrillRepository, body: Wanted, actor: Actor) -> State:
+async def begin(manager: ApiBackend, repository: DrillRepository, body: Wanted, actor: Actor) -> State:
     """Acquire the lock for a drill. The caller runs the drill and sends heartbeats."""
     spec = _spec_to_run(manager, body)
     state = await repository.begin(
@@ -180,7 +179,7 @@ async def begin(manager: Manager, repository: DrillRepository, body: Wanted, act
 
 
 @routes.post("drills/start", REASON, _TEXT_OR_PLAN)
-async def start(manager: Manager, local_drills: InProcessDrills, body: Wanted, actor: Actor) -> State:
+async def start(manager: ApiBackend, local_drills: InProcessDrills, body: Wanted, actor: Actor) -> State:
     """Run a drill in this process, for clients that cannot stay connected, such as browsers. Approval and
     faults that need a lab are not supported.
     """
@@ -192,7 +191,7 @@ async def start(manager: Manager, local_drills: InProcessDrills, body: Wanted, a
     return with_dates(state, manager.world.calendar, "began_at")
 
 
-def _spec_to_run(manager: Manager, drill_request: Wanted) -> DrillPlanSpec:
+def _spec_to_run(manager: ApiBackend, drill_request: Wanted) -> DrillPlanSpec:
     require_reason(drill_request.reason, "a drill")
     return _scenario_of(drill_request, manager.world).spec
 
@@ -216,7 +215,7 @@ async def beat(repository: DrillRepository, id_: str, body: Beat) -> Answered:
 
 @routes.post("drills/{id}/recovery")
 async def recover(
-    manager: Manager, id_: str, body: DrillRecoveryRequest, actor: Actor
+    manager: ApiBackend, id_: str, body: DrillRecoveryRequest, actor: Actor
 ) -> DrillRecoveryProgress:
     """Start a run of the drill's RecoveryPlan unless it has started, and show its progress."""
     progress = await advance_recovery(manager, id_, body.direction, dataclasses.replace(actor, reason=id_))

@@ -15,7 +15,7 @@ from gtm.api.adapter import Routes
 from gtm.api.auth.middleware import is_still_authenticated
 from gtm.api.http.pagination import Page, Pager
 from gtm.api.http.responses import query_choice
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.views.decision_buffer import DecisionBuffer, Entry
 from gtm.control.views.decision_log import Kind
 from gtm.model.errors import ConfigError

@@ -14,7 +14,7 @@ from gtm.api.http.responses import UpstreamError
 from gtm.api.schemas.fleet import TrustRow
 from gtm.api.schemas.responses import TrustBundle
 from gtm.control.errors import NotFound
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.model.errors import ConfigError

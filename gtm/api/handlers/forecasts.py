@@ -8,11 +8,11 @@ import time
 import msgspec
 
 from gtm.api.adapter import Routes
-from gtm.control.demand.forecaster import DemandForecaster, require_forecaster
+from gtm.control.api_backend import ApiBackend
+from gtm.control.demand.forecaster import DemandForecaster
 from gtm.control.demand.history_file import TOTAL
 from gtm.control.demand.seeds import Seed
 from gtm.control.errors import NotFound, sanitize_input
-from gtm.control.manager_protocol import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.forecast.headroom import ServiceLoadAndLimits, service_loads_and_limits
@@ -42,10 +42,10 @@ routes = Routes()
 
 
 @routes.get("services/{namespace}/{name}/forecast")
-async def forecast(manager: Manager, key: ServiceKey, *, for_s: str = "86400") -> DemandForecast:
+async def forecast(manager: ApiBackend, key: ServiceKey, *, for_s: str = "86400") -> DemandForecast:
     """Forecast a service's demand and overloads for `for_s` seconds: a day by default, 7 days at most."""
     service = _service(manager, key)
-    forecaster = require_forecaster(manager)
+    forecaster = manager.require_forecaster()
     world = manager.world
     plan = manager.plan
     duration_s = _parse_duration_s(for_s)
@@ -67,9 +67,9 @@ async def forecast(manager: Manager, key: ServiceKey, *, for_s: str = "86400") -
 
 
 @routes.get("forecast/drain")
-async def drain(manager: Manager, *, cluster: str = "", for_s: str = "", service: str = "") -> DrainAdvice:
+async def drain(manager: ApiBackend, *, cluster: str = "", for_s: str = "", service: str = "") -> DrainAdvice:
     """Forecast whether the other clusters can carry the demand while `cluster` is drained for `for_s`."""
-    forecaster = require_forecaster(manager)
+    forecaster = manager.require_forecaster()
     world = manager.world
     plan = manager.plan
     duration_s = min(_parse_duration_s(for_s), MAX_HORIZON_S)
@@ -91,10 +91,10 @@ async def drain(manager: Manager, *, cluster: str = "", for_s: str = "", service
 
 
 @routes.post("services/{namespace}/{name}/forecast/seed")
-async def import_demand_history(manager: Manager, key: ServiceKey, body: Seed, actor: Actor) -> SeedResult:
+async def import_demand_history(manager: ApiBackend, key: ServiceKey, body: Seed, actor: Actor) -> SeedResult:
     """Import the history of a service's demand for all managers. It replaces an earlier import."""
     service = _service(manager, key)
-    forecaster = require_forecaster(manager)
+    forecaster = manager.require_forecaster()
     current_step = step_at(forecaster.clock())
     series = body.series()
     store_key = keys.demand_seed(service)
@@ -108,7 +108,7 @@ async def import_demand_history(manager: Manager, key: ServiceKey, body: Seed, a
     return result
 
 
-def _service(manager: Manager, key: ServiceKey) -> str:
+def _service(manager: ApiBackend, key: ServiceKey) -> str:
     service = str(key)
     if service not in manager.plan.services:
         raise NotFound([f"{sanitize_input(service)}: there is no such service; see `gtm services`"])

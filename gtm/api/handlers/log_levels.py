@@ -11,7 +11,7 @@ from gtm.api.adapter import Routes
 from gtm.api.handlers.changes import ReasonedRequest
 from gtm.api.http.responses import UpstreamError
 from gtm.control.errors import NotFound, sanitize_input
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.model.errors import ConfigError

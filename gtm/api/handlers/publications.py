@@ -14,7 +14,7 @@ from gtm.api.adapter import Routes
 from gtm.api.handlers.changes import DryRunRequest
 from gtm.api.http.responses import UpstreamError
 from gtm.control.errors import NotFound
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.dns.publish.report import Proposal

@@ -5,14 +5,13 @@ import msgspec
 
 from gtm.api.adapter import Routes
 from gtm.api.schemas.responses import ChangeRow
-from gtm.control.manager_protocol import Manager
-from gtm.control.views.recent_changes import change_log_of
+from gtm.control.api_backend import ApiBackend
 
 routes = Routes()
 
 
 @routes.get("changes")
-async def changes(manager: Manager) -> list[ChangeRow]:
+async def changes(manager: ApiBackend) -> list[ChangeRow]:
     """List the changes of resources in the last hour, newest first."""
-    changes = await change_log_of(manager).refresh()
+    changes = await manager.change_log.refresh()
     return msgspec.convert(changes[::-1], list[ChangeRow], from_attributes=True)

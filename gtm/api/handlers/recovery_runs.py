@@ -11,7 +11,7 @@ from gtm.api.handlers.changes import ReasonedRequest
 from gtm.api.http.route import REASON_IF_FORCED
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.hook_orders import HookOrders
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.views.dates import run_with_dates
 from gtm.control.writes.recovery_runs import log_tail, submit_request
 from gtm.control.writes.transactions import Actor

@@ -10,7 +10,7 @@ from msgspec import structs
 from gtm.api.adapter import Routes, service_in_path
 from gtm.api.roles import Caller, Role, namespace_error
 from gtm.control.hook_orders import HookOrders
-from gtm.control.manager_protocol import Manager, plan_cache_of
+from gtm.control.manager import Manager
 from gtm.control.views.outage import etcd_members_of, outage_checks_of
 from gtm.control.views.readiness import observer_of
 from gtm.control.writes.readiness import refresh_checks
@@ -37,9 +37,7 @@ async def status(manager: Manager, caller: Caller) -> RecoveryStatus:
     failing = [name for name, result in checks.clusters.items() if not result.passed] if checks else []
     observer = replace(observer_of(manager), failing_clusters=frozenset(failing))
     world = manager.world
-    report = await asyncio.to_thread(
-        recovery_status, world, manager.plan, observer, etcd, plan_cache_of(manager)
-    )
+    report = await asyncio.to_thread(recovery_status, world, manager.plan, observer, etcd, manager.plan_cache)
     plans = await asyncio.gather(*(_detailed(manager, world, plan, caller) for plan in report.plans))
     return structs.replace(report, plans=tuple(plans), revision=world.position.revision)
 

@@ -8,7 +8,7 @@ import msgspec
 from gtm.api.adapter import Routes, require_reason
 from gtm.api.http.route import REASON_IF_FORCED, REASON_UNLESS_DRY_RUN
 from gtm.control.errors import sanitize_input
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes import removed_clusters
 from gtm.control.writes.transactions import Actor, override_lock_errors
 from gtm.model.errors import ConfigError, GuardRefused, StoreUnavailable

@@ -11,7 +11,7 @@ from gtm.api.handlers.changes import ReasonedRequest
 from gtm.api.http.pagination import Page, Pager
 from gtm.api.http.route import REASON_IF_FORCED
 from gtm.control.errors import sanitize_input
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.rollouts.repository import RolloutRepository
 from gtm.control.views.rollouts import RolloutRow, rollout_rows
 from gtm.control.writes.transactions import Actor

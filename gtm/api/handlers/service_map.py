@@ -10,8 +10,8 @@ import msgspec
 
 from gtm.api.adapter import Routes
 from gtm.control.errors import NotFound, sanitize_input
-from gtm.control.manager_protocol import Manager
-from gtm.control.views.client_answer import ClientAnswer, ServesAnswers, client_answer
+from gtm.control.manager import Manager
+from gtm.control.views.client_answer import ClientAnswer, client_answer
 from gtm.control.views.service_map import ServiceMap, service_map
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.geo.maxmind import look_up_geoip_place
@@ -38,7 +38,7 @@ async def show_answer(manager: Manager, key: ServiceKey, *, address: str = "") -
     world, plan = manager.world, manager.plan
     _require_service(key, plan)
     client = _parse_address(address)
-    served = manager.answer_table() if isinstance(manager, ServesAnswers) else None
+    served = manager.answer_table()
     return await asyncio.to_thread(_look_up, world, plan, key, client, served)
 
 

@@ -9,7 +9,7 @@ from aiohttp import web
 from gtm.api.adapter import Routes, service_in_path
 from gtm.api.http.responses import Unavailable
 from gtm.api.http.route import REASON_IF_FORCED
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes.switchover import advance_switchover, begin_switchover
 from gtm.control.writes.target_checks import ChecksPending, TargetChecks
 from gtm.control.writes.transactions import Actor

@@ -14,9 +14,8 @@ from gtm.api.http.route import REASON, REASON_IF_FORCED, REASON_UNLESS_DRY_RUN
 from gtm.api.roles import Caller
 from gtm.api.schemas.forecasts import Foreseen
 from gtm.api.schemas.responses import Locked, Switched
+from gtm.control.api_backend import ApiBackend
 from gtm.control.errors import NotFound
-from gtm.control.manager_protocol import Manager
-from gtm.control.peer_protocol import peers_of
 from gtm.control.writes import transactions
 from gtm.control.writes.failback import FailbackResult, fail_back
 from gtm.control.writes.override_switch import switch_overrides, wait_for_latest_overrides
@@ -67,9 +66,11 @@ routes = Routes()
 
 
 @routes.post("overrides/switch", REASON_UNLESS_DRY_RUN, REASON_IF_FORCED)
-async def switch(manager: Manager, caller: Caller, body: Switch, actor: Actor | None) -> Switched | Foreseen:
+async def switch(
+    manager: ApiBackend, caller: Caller, body: Switch, actor: Actor | None
+) -> Switched | Foreseen:
     """Switch clusters on and off in one transaction. With `dry_run`, only forecast the effect."""
-    if peers_of(manager):
+    if manager.peers():
         await wait_for_latest_overrides(manager)
     world = manager.world
     _validate_cluster_switchover(body, world)
@@ -93,18 +94,18 @@ def _failback_services(body: FailbackRequest) -> list[ServiceName]:
 
 
 @routes.post("failback", REASON_IF_FORCED, scope=_failback_services)
-async def failback(manager: Manager, body: FailbackRequest, actor: Actor | None) -> FailbackResult:
+async def failback(manager: ApiBackend, body: FailbackRequest, actor: Actor | None) -> FailbackResult:
     """End the wait for failback of healthy clusters. With `dry_run`, only report the effect."""
     if not body.services:
         raise ConfigError(["services: name at least one service"])
     result = await fail_back(manager, body.services, body.cluster, actor)
-    if peers := peers_of(manager):
+    if peers := manager.peers():
         result.peers = await peers.fail_back(actor, body.services, body.cluster)
     return result
 
 
 @routes.post("overrides/lock", REASON)
-async def lock(manager: Manager, body: Lock, actor: Actor) -> Locked:
+async def lock(manager: ApiBackend, body: Lock, actor: Actor) -> Locked:
     """Lock overrides against changes. Running drills can still remove their own."""
     require_reason(body.reason)
     store = manager.store
@@ -116,7 +117,7 @@ async def lock(manager: Manager, body: Lock, actor: Actor) -> Locked:
 
 
 @routes.delete("overrides/lock", REASON)
-async def unlock(manager: Manager, body: Lock, actor: Actor) -> Locked:
+async def unlock(manager: ApiBackend, body: Lock, actor: Actor) -> Locked:
     """Unlock overrides."""
     require_reason(body.reason)
     store = manager.store

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from gtm.api.adapter import Routes
 from gtm.api.http.pagination import Page, Pager
 from gtm.control.errors import NotFound, sanitize_input
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.timeline.events import MAX_AGE_S, EventKind, Timeline, TimelineEvent, newest_first
 from gtm.control.timeline.storage import TimelineReader
 from gtm.drill.scenarios.url_secrets import redact_drill_title, redact_urls

@@ -15,12 +15,10 @@ from prometheus_client import CollectorRegistry
 
 from gtm.api.adapter import Routes
 from gtm.api.http.pagination import Page, Pager
+from gtm.control.api_backend import ApiBackend
 from gtm.control.errors import NotFound, sanitize_input
-from gtm.control.manager_protocol import Manager
 from gtm.control.views.address_checks import AddressCheck, CheckTable, row_key
-from gtm.control.views.alerts import tracker_of
 from gtm.control.views.dns_rates import DnsRates, DnsRateTable
-from gtm.control.views.recent_changes import recent_changes_of
 from gtm.control.views.sampling import is_small_state, sampling
 from gtm.control.views.time_series import RETENTION_S
 from gtm.control.views.traffic import (
@@ -44,7 +42,7 @@ _QUERIES = "gtm_dns_queries_total"
 class TrafficTables:
     """The tables and their sampling. Use a table only through `read`."""
 
-    def __init__(self, manager: Manager, registry: CollectorRegistry) -> None:
+    def __init__(self, manager: ApiBackend, registry: CollectorRegistry) -> None:
         self._manager = manager
         self._registry = registry
         self.traffic = TrafficTable()
@@ -75,8 +73,8 @@ class TrafficTables:
         world = self._manager.world
         plan = self._manager.plan
         connected = self._manager.connected
-        in_outage = services_in_outage(tracker_of(self._manager).latest)
-        changes = recent_changes_of(self._manager)
+        in_outage = services_in_outage(self._manager.incident_tracker.latest)
+        changes = self._manager.recent_changes()
 
         def work() -> Result:
             is_unchanged = (
@@ -135,7 +133,7 @@ async def graph(tables: TrafficTables, *, find: str = "") -> ServiceGraph:
 
 @routes.get("checks")
 async def checks(
-    manager: Manager, tables: TrafficTables, pager: Pager, *, service: str = "", find: str = ""
+    manager: ApiBackend, tables: TrafficTables, pager: Pager, *, service: str = "", find: str = ""
 ) -> Page[list[AddressCheck]]:
     """List the checked addresses with their votes and history, the worst first."""
     if service and service not in manager.plan.services:

@@ -16,7 +16,6 @@ from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Protocol, runtime_checkable
 
 from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 lazy import numpy as np
@@ -24,7 +23,7 @@ lazy import numpy as np
 from gtm.control.demand.history_file import SEEDED, TOTAL, HistoryFile, ServiceAndSource
 from gtm.control.demand.seeds import copy_seeds, remove_expired_seeds
 from gtm.control.errors import NotFound
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.forecast.headroom import ServiceLoadAndLimits, service_loads_and_limits
 from gtm.forecast.models import DemandPrediction, predict
 from gtm.forecast.outlook import fleet_overloads, overload_alert, source_fractions, steps_between
@@ -299,30 +298,10 @@ class DemandForecaster:
         return assessment
 
 
-@runtime_checkable
-class HasForecaster(Protocol):
-    """A process that may forecast demand."""
-
-    forecaster: DemandForecaster | None
-
-
-def forecaster_of(manager: object) -> DemandForecaster | None:
-    """Return a manager's forecaster. DNS nodes and `--break-glass` have none."""
-    return manager.forecaster if isinstance(manager, HasForecaster) else None
-
-
-def require_forecaster(manager: Manager) -> DemandForecaster:
-    """Return the process's forecaster. Raises NotFound if it has none."""
-    if forecaster := forecaster_of(manager):
-        return forecaster
-    raise NotFound([f"{manager.name} keeps no demand history; ask a manager with --api"])
-
-
-async def expected_demand(manager: Manager, at_s: float) -> dict[str, dict[str, float]]:
+async def expected_demand(
+    forecaster: DemandForecaster, world: World, plan: RoutingPlan, at_s: float
+) -> dict[str, dict[str, float]]:
     """Return requests/s by service and source at a Unix time, for the services that have a history."""
-    forecaster = require_forecaster(manager)
-    world = manager.world
-    plan = manager.plan
     now_s = forecaster.clock()
     if not now_s - STEP_S <= at_s <= now_s + MAX_HORIZON_S + STEP_S:
         raise ConfigError(

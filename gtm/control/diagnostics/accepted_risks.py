@@ -8,7 +8,7 @@ from collections.abc import Mapping, Sequence
 import msgspec
 
 from gtm.control.errors import NotFound
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes.transactions import Actor, commit
 from gtm.model.accepted_risk import AcceptedRisk
 from gtm.store import keys

@@ -2,7 +2,6 @@
 """What `gtm status` and `gtm doctor` say about the space in etcd's database."""
 
 from collections.abc import Iterator
-from typing import Protocol, runtime_checkable
 
 from gtm.incidents.wording import as_sentence
 from gtm.model.problem import Problem
@@ -13,20 +12,6 @@ from gtm.store.etcd.space import Database
 _DAY_S = 86400
 _GUIDE = "docs/operations/etcd.md"
 _AUTO_COMPACT = "start etcd with --auto-compaction-mode=periodic --auto-compaction-retention=1h"
-
-
-@runtime_checkable
-class MonitorsDatabase(Protocol):
-    """A process that measures etcd's database."""
-
-    def database(self) -> Database | None:
-        """The latest measurement; None while etcd does not respond."""
-        ...
-
-
-def etcd_database_of(manager: object) -> Database | None:
-    """The process's latest measurement, if it has one."""
-    return manager.database() if isinstance(manager, MonitorsDatabase) else None
 
 
 def etcd_shortage(database: Database | None) -> Problem | None:

@@ -1,27 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
 """The safety check that a drill on `gtm up` reaches every name server. A fleet's nodes share one plan."""
 
-from collections.abc import Collection, Sequence
-from typing import Protocol, runtime_checkable
-
 from msgspec.structs import replace
 
 from gtm.control.drills.admission import DrillAssessment
+from gtm.control.manager import Manager
 from gtm.drill.forecast import overrides_of
 from gtm.model.document import DrillPlanSpec
 from gtm.model.ids import Side
 
 
-@runtime_checkable
-class _SharesItsZones(Protocol):
-    async def drill_name_server_failures(
-        self, services: Collection[str], sites: Sequence[str]
-    ) -> list[str]: ...
-
-
-async def with_name_server_check(manager: object, assessment: DrillAssessment) -> DrillAssessment:
-    if not isinstance(manager, _SharesItsZones):
-        return assessment
+async def with_name_server_check(manager: Manager, assessment: DrillAssessment) -> DrillAssessment:
     spec = DrillPlanSpec.model_validate(assessment.scenario)
     overrides = overrides_of(spec, 1.0, owner="", plan_time=0.0, duration_s=0.0)
     sites = sorted({override.cluster for override in overrides if override.side is not Side.INGRESS})

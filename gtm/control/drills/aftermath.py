@@ -12,7 +12,7 @@ import msgspec
 
 from gtm.control.drills.history import running_drill_id
 from gtm.control.drills.scope import stored_services
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.views.fleet import ApiJsonObject
 from gtm.drill.records import DRILL_TTL_S, State
 from gtm.drill.report.result import Outcome

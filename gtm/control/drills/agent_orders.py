@@ -14,7 +14,7 @@ import msgspec
 from msgspec.structs import replace
 
 from gtm.control.drills.kill_switch import decode_entry, entry_at
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.drill.forecast import active_agent_clusters
 from gtm.drill.records import State
 from gtm.identity.spiffe_id import AGENT, DNS, MANAGER, SpiffeId, gateway_id

@@ -10,7 +10,7 @@ from itertools import groupby
 import structlog
 
 from gtm.control.drills.kill_switch import decode_entry, entry_at
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.drill.forecast import overrides_of

@@ -12,12 +12,10 @@ from typing import Any
 import msgspec
 import structlog
 
-from gtm.control.drills.clients import allowed_networks_of, plan_drill_clients, secrets_dir_of
+from gtm.control.api_backend import ApiBackend
+from gtm.control.drills.clients import plan_drill_clients
 from gtm.control.drills.recovery_runs import advance_recovery
-from gtm.control.manager_protocol import Manager
-from gtm.control.peer_protocol import drill_repository
 from gtm.control.views import fleet
-from gtm.control.views.alerts import active_incidents
 from gtm.control.writes.transactions import Actor
 from gtm.drill.clients.plan import DrillClientPlan
 from gtm.drill.manager_api import DrillFleetStatus, SharesBySource, unserved_sources
@@ -41,7 +39,7 @@ _log = structlog.get_logger()
 class InProcessDrills:
     """The drills that this process runs for API callers. `run` cancels and undoes them at shutdown."""
 
-    def __init__(self, manager: Manager) -> None:
+    def __init__(self, manager: ApiBackend) -> None:
         self._manager = manager
         self._running: set[asyncio.Task[Report]] = set()
 
@@ -91,7 +89,7 @@ class InProcessDrillControl:
 
     def __init__(
         self,
-        manager: Manager,
+        manager: ApiBackend,
         spec: DrillPlanSpec,
         actor: Actor,
         plan_name: str = "",
@@ -103,7 +101,7 @@ class InProcessDrillControl:
         self._spec = spec
         self._actor = actor
         self._plan_name = plan_name
-        self._repository = drill_repository(manager)
+        self._repository = manager.drill_repository()
         self.begun: asyncio.Future[State] = asyncio.get_running_loop().create_future()
 
     async def begin(self) -> State:
@@ -145,7 +143,7 @@ class InProcessDrillControl:
 
     async def status(self) -> DrillFleetStatus:
         manager = self._manager
-        incidents = active_incidents(manager)
+        incidents = manager.incident_tracker.update()
         value = {
             "alarms": [alert_text(incident) for incident in incidents],
             "incidents": incidents,
@@ -165,10 +163,10 @@ class InProcessDrillControl:
         return await plan_drill_clients(self._manager, await self._repository.assess(spec))
 
     def allowed_networks(self) -> Sequence[str]:
-        return allowed_networks_of(self._manager)
+        return self._manager.check_settings().allowed_networks
 
     def secrets_dir(self) -> Path | None:
-        return secrets_dir_of(self._manager)
+        return self._manager.check_settings().secrets_dir
 
     async def request_rates(self) -> Mapping[str, RequestRate]:
         """Return the current traffic of each service that has a signal. Without etcd, none is current."""
@@ -196,7 +194,7 @@ class InProcessDrillControl:
         )
 
 
-def planned_shares(manager: Manager) -> SharesBySource:
+def planned_shares(manager: ApiBackend) -> SharesBySource:
     rows = fleet.service_views(manager.plan)
     return {str(RouteKey(row.service, row.source)): row.targets for row in rows}
 

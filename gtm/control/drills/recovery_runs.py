@@ -11,7 +11,7 @@ import hashlib
 from gtm.control.drills.kill_switch import decode_entry, describe_kill_switch, entry_at
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.hook_orders import HookOrders
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.views.readiness import observer_of
 from gtm.control.writes.recovery_runs import submit_request
 from gtm.control.writes.transactions import Actor

@@ -21,7 +21,7 @@ from gtm.control.drills.kill_switch import decode_entry, describe_kill_switch, e
 from gtm.control.drills.recovery_runs import leftover_drains
 from gtm.control.drills.scope import merge_scopes, trim_scope_for_storage
 from gtm.control.errors import NotFound
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.views.readiness import observer_of
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 
 from gtm.control.drills.kill_switch import decode_entry, entry_at, require_no_drill
 from gtm.control.errors import NotFound, sanitize_input
-from gtm.control.manager_protocol import Manager, resource_file_of
+from gtm.control.manager import Manager
 from gtm.control.rollouts import admission
 from gtm.control.views.rollouts import RolloutRow, recency, run_row, unstarted_row
 from gtm.control.writes import transactions
@@ -72,7 +72,7 @@ class RolloutRepository:
 
     async def start(self, actor: Actor, idempotency_token: str) -> RolloutRow:
         """Start a run. If the latest run has this `idempotency_token`, return it and change nothing."""
-        if resource_file_of(self._manager):
+        if self._manager.resource_file():
             raise ConfigError(["rollouts need the agents' traffic signals, and `gtm up` has no agents"])
 
         async def attempt() -> StoredRolloutRun:

@@ -7,22 +7,18 @@ Incidents never affect routing.
 import asyncio
 import threading
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from concurrent.futures import Executor
 from dataclasses import replace
-from typing import Protocol, runtime_checkable
 
 from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
-from gtm.control.demand.forecaster import forecaster_of
-from gtm.control.diagnostics.etcd_space import etcd_database_of, etcd_shortage
+from gtm.control.diagnostics.etcd_space import etcd_shortage
 from gtm.control.diagnostics.service_health import services_failing_open
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.views.incident_metrics import incident_metrics
-from gtm.control.views.local_answers import local_answer_deviations_of
-from gtm.control.views.outage import outage_checks_of, quorum_facts_of
+from gtm.control.views.outage import outage_checks_of
 from gtm.control.views.readiness import readiness_metrics
-from gtm.control.views.recent_changes import recent_changes_of
 from gtm.control.views.sampling import MAX_PAUSE_S, PAUSE_FACTOR, is_small_state
 from gtm.control.writes.agent_access import endpoints_with_users
 from gtm.incidents.compute import compute_activity, compute_incidents
@@ -31,7 +27,6 @@ from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.folding import fold_excess
 from gtm.incidents.resources import routing_findings
 from gtm.incidents.shutdowns import services_shut_down
-from gtm.incidents.wording import alert_text
 from gtm.model.ids import DnsName, ServiceName, Side
 from gtm.model.incident import Activity, Incident
 from gtm.model.plan import Liveness, RoutingPlan
@@ -123,10 +118,9 @@ class IncidentTracker:
 
     def _facts(self, database: Database | None) -> LocalProcessHealth:
         manager = self._manager
-        database = database or etcd_database_of(manager)
-        forecaster = forecaster_of(self._manager)
+        database = database or manager.database()
         return replace(
-            quorum_facts_of(manager),
+            manager.quorum_facts(),
             process_name=manager.name,
             unix_time_s=float(round(time.time())),
             state_age_s=round(manager.state_age_s()),
@@ -137,49 +131,27 @@ class IncidentTracker:
             etcd_endpoint=next(iter(endpoints_with_users(manager.store)), ""),
             outage_checks=outage_checks_of(manager),
             errors=manager.faults(),
-            forecast_alerts=forecaster.alerts if forecaster else (),
-            answers_differing_from_plan=local_answer_deviations_of(manager),
+            forecast_alerts=manager.forecast_alerts(),
+            answers_differing_from_plan=manager.local_answers(),
             resource_findings=self._findings,
-            recent_changes=recent_changes_of(manager),
+            recent_changes=manager.recent_changes(),
         )
 
 
-@runtime_checkable
-class TracksIncidents(Protocol):
-    """A process that runs for long enough to remember its incidents."""
-
-    incident_tracker: IncidentTracker
-
-
-def tracker_of(manager: Manager) -> IncidentTracker:
-    """Return the process's tracker, or a new one if it has none."""
-    return manager.incident_tracker if isinstance(manager, TracksIncidents) else IncidentTracker(manager)
-
-
-def active_incidents(manager: Manager, database: Database | None = None) -> list[Incident]:
-    """Return the active incidents: the most severe first, then the oldest."""
-    return tracker_of(manager).update(database)
-
-
-def current_activity(manager: Manager) -> list[Activity]:
+def current_activity(manager: Manager, incidents: Sequence[Incident]) -> list[Activity]:
     """Return the rollouts, drains and drills that run as planned."""
-    incidents = tracker_of(manager).latest
     facts = LocalProcessHealth(
         unix_time_s=time.time(), state_age_s=manager.state_age_s(), previous_incidents=incidents
     )
     return compute_activity(manager.world, facts)
 
 
-def active_alerts(manager: Manager, database: Database | None = None) -> list[str]:
-    """Return one line for each active incident."""
-    return [alert_text(incident) for incident in active_incidents(manager, database)]
-
-
 class FleetMetrics:
     """A Prometheus collector for cluster state, read from this process's plan at scrape time."""
 
-    def __init__(self, manager: Manager) -> None:
+    def __init__(self, manager: Manager, tracker: IncidentTracker) -> None:
         self._manager = manager
+        self._tracker = tracker
 
     def collect(self) -> Iterator[Metric]:
         """Yield the gauges for active clusters, their listeners, and failing or shut-down services."""
@@ -212,9 +184,9 @@ class FleetMetrics:
             labels=["gtm_service"],
         )
         for service in services_shut_down(
-            self._manager.world, self._manager.plan, recent_changes_of(self._manager)
+            self._manager.world, self._manager.plan, self._manager.recent_changes()
         ):
             shut_down.add_metric([service], 1)
         yield from (silent, out, fails_open, shut_down)
         yield from readiness_metrics(self._manager)
-        yield from incident_metrics(active_incidents(self._manager))
+        yield from incident_metrics(self._tracker.update())

@@ -6,7 +6,6 @@ lags behind the plan or the GeoIP file. Only a process that does not serve the n
 """
 
 from ipaddress import ip_address
-from typing import Protocol, runtime_checkable
 
 import msgspec
 
@@ -33,15 +32,6 @@ _PLANNED_NOTE = (
     "This process does not answer DNS queries for {host}, so this is the planned answer. "
     "The name servers may answer differently, for example until they have loaded the GeoIP file."
 )
-
-
-@runtime_checkable
-class ServesAnswers(Protocol):
-    """A process that may serve DNS."""
-
-    def answer_table(self) -> AnswerTable | None:
-        """Return the table that its workers serve, or None if it has none."""
-        ...
 
 
 class AnswerRecords(msgspec.Struct, frozen=True, kw_only=True):

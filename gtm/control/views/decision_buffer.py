@@ -13,7 +13,7 @@ from collections.abc import AsyncIterator, Callable
 import msgspec
 import structlog
 
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.views.decision_log import RoutingDecision, decisions_between, may_have_decisions
 from gtm.model.ids import PlanTime, PositionText, UnixTime
 from gtm.model.plan import RoutingPlan

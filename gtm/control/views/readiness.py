@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from prometheus_client.metrics_core import GaugeMetricFamily, Metric
 
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.model.readiness import Readiness
 from gtm.recovery.plans.readiness.evaluate import fleet_readiness
 from gtm.recovery.plans.readiness.evidence import Observer

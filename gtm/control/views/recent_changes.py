@@ -3,9 +3,8 @@
 
 import asyncio
 from contextlib import suppress
-from typing import Protocol, runtime_checkable
 
-from gtm.control.manager_protocol import Manager, wait_for_state
+from gtm.control.manager import Manager, wait_for_state
 from gtm.control.writes import audit_log, audit_store
 from gtm.control.writes.change_records import MAX_AGE_S, with_record, within_limits
 from gtm.model.errors import StoreUnavailable
@@ -92,18 +91,3 @@ class RecentChangeLog:
             if page and all(record.plan_time < since for record, _ in page):
                 break
         return records
-
-
-@runtime_checkable
-class _FollowsChanges(Protocol):
-    change_log: RecentChangeLog
-
-
-def change_log_of(manager: Manager) -> RecentChangeLog:
-    """Return the process's view, or an empty one if it has none."""
-    return manager.change_log if isinstance(manager, _FollowsChanges) else RecentChangeLog(manager)
-
-
-def recent_changes_of(manager: Manager) -> tuple[RecentChange, ...]:
-    """Return the recent changes, oldest first. A DNS node knows none."""
-    return change_log_of(manager).changes

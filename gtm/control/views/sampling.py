@@ -8,7 +8,7 @@ from contextlib import asynccontextmanager
 
 import structlog
 
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.model.world import World
 from gtm.runtime.waiting import cancel_and_wait, until_tick_s
 

@@ -8,7 +8,7 @@ fleet does not block the event loop.
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterator, Mapping
-from typing import NamedTuple, Protocol, runtime_checkable
+from typing import NamedTuple
 
 from prometheus_client.metrics_core import GaugeMetricFamily
 
@@ -54,15 +54,6 @@ _CLUSTER_HEALTHY = GaugeMetricFamily(
     labels=["service", "cluster"],
 )
 _FAMILIES = (_DEMAND, _ERRORS, _HEALTHY, _CLUSTERS, _SHARE, _CLUSTER_ERRORS, _CLUSTER_HEALTHY)
-
-
-@runtime_checkable
-class ExportsServices(Protocol):
-    """A process that adds the services' metrics to `/metrics`."""
-
-    async def service_metrics(self) -> bytes:
-        """Return them in the Prometheus text format."""
-        ...
 
 
 class _RenderedServiceMetrics(NamedTuple):

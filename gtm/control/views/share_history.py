@@ -9,7 +9,7 @@ import time
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
 
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.views.rows import Past, Series
 from gtm.control.views.sampling import sampling
 from gtm.incidents import figures

@@ -11,7 +11,7 @@ from itertools import accumulate
 
 import structlog
 
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes import audit_log
 from gtm.model.errors import ConfigError, RecordError, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey

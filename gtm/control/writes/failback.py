@@ -8,7 +8,7 @@ from functools import partial
 import msgspec
 
 from gtm.control.errors import NotFound
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.health.fleet import view_fleet

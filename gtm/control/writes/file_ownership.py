@@ -2,22 +2,12 @@
 """Rejects API changes to the resources that `gtm up` manages through its file."""
 
 from collections.abc import Collection, Sequence
-from typing import Protocol, runtime_checkable
 
-from gtm.control.manager_protocol import Manager, resource_file_of
-from gtm.control.writes.transactions import Actor
+from gtm.control.manager import Manager
 from gtm.model.document import Document, Witness
 from gtm.model.errors import GuardRefused
 from gtm.model.ids import DocumentKey
 from gtm.model.world import World
-
-
-@runtime_checkable
-class HoldsFile(Protocol):
-    """A process that holds a version of its file that removes too many DNS names."""
-
-    async def confirm_file(self, actor: Actor) -> int:
-        """Load the held version, and return how many names it removes. Return 0 if none is held."""
 
 
 def keys_left_out(
@@ -39,7 +29,7 @@ def check_file_owned(
 
     Return the errors of a dry run. Raise GuardRefused for a real change, even if it is forced.
     """
-    file = resource_file_of(manager)
+    file = manager.resource_file()
     if file is None:
         return []
     stored = manager.world.documents

@@ -4,7 +4,7 @@
 import asyncio
 from collections.abc import Mapping, Sequence
 
-from gtm.control.manager_protocol import Manager, wait_for_state
+from gtm.control.manager import Manager, wait_for_state
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.model.override import Override

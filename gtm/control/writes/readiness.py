@@ -2,7 +2,7 @@
 """Asks the managers to run a recovery plan's checks now."""
 
 from gtm.control.errors import NotFound, sanitize_input
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.ids import ServiceKey
 from gtm.model.readiness import ReadinessRecord, RefreshedChecks

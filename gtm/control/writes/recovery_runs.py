@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.hook_orders import HookOrders
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.model.errors import ConfigError, GuardRefused, StoreUnavailable

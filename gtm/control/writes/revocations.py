@@ -8,7 +8,7 @@ import msgspec
 from cryptography.hazmat.primitives.hashes import SHA256
 
 from gtm.control.errors import NotFound
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes.transactions import Actor, commit
 from gtm.federation.bundle import parse_bundle
 from gtm.federation.record import parse_stored_bundle

@@ -8,7 +8,7 @@ from contextlib import suppress
 from msgspec.structs import replace
 
 from gtm.control.errors import NotFound, sanitize_input
-from gtm.control.manager_protocol import Manager, wait_for_state
+from gtm.control.manager import Manager, wait_for_state
 from gtm.control.writes import transactions
 from gtm.control.writes.target_checks import ChecksPending, TargetChecks
 from gtm.control.writes.transactions import Actor

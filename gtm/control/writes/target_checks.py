@@ -8,7 +8,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 
 from gtm.control.hook_orders import HookOrders
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.model.errors import GtmError, StoreUnavailable
 from gtm.model.hook import HookOrder, HookResult, HookState
 from gtm.recovery.switchover.messages import SwitchoverRequest

@@ -4,7 +4,7 @@
 import asyncio
 from collections.abc import Sequence
 
-from gtm.control.manager_protocol import Manager, resource_file_of
+from gtm.control.manager import Manager
 from gtm.control.writes.affected_services import affected_services
 from gtm.control.writes.encoding import encode_change
 from gtm.incidents.wording import abbreviate_names
@@ -30,7 +30,7 @@ async def check_undo_request(
     """
     changed = [document for document in documents if world.documents.get(document.key) != document]
     reasons = await asyncio.to_thread(_reasons_against, world, changed, keys_to_delete)
-    if file := resource_file_of(manager):
+    if file := manager.resource_file():
         owned = file.owned_resources.intersection([*(each.key for each in changed), *keys_to_delete])
         reasons += [f"{key} comes from {file.path}" for key in sorted(owned)]
     errors = [f"{reason}, so this change cannot be undone automatically" for reason in reasons]

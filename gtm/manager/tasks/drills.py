@@ -13,11 +13,11 @@ from contextlib import suppress
 
 import structlog
 
+from gtm.control.api_backend import ApiBackend
 from gtm.control.drills.kill_switch import decode_entry
 from gtm.control.drills.local_runner import InProcessDrillControl, build_runner
 from gtm.control.drills.repository import DrillRepository
-from gtm.control.manager_protocol import Manager, wait_for_state
-from gtm.control.peer_protocol import peers_of
+from gtm.control.manager import wait_for_state
 from gtm.control.writes.transactions import Actor
 from gtm.drill.records import State
 from gtm.drill.schedule import is_due
@@ -37,7 +37,7 @@ _ORPHAN_INTERVAL_S = 10.0
 """Without drill overrides, only records that no longer affect traffic can be left to remove."""
 
 
-async def clean_up_drills(manager: Manager) -> None:
+async def clean_up_drills(manager: ApiBackend) -> None:
     """Clean up abandoned and stopped drills until cancelled: once a second while one has an override."""
     repository = DrillRepository(manager)
     while True:
@@ -59,7 +59,7 @@ def _has_drill_override(world: World) -> bool:
 class DrillSchedule:
     """Runs scheduled DrillPlans one at a time. Joins the election only while any exist."""
 
-    def __init__(self, manager: Manager, election: Election) -> None:
+    def __init__(self, manager: ApiBackend, election: Election) -> None:
         self._manager = manager
         self._election = election
 
@@ -104,7 +104,7 @@ class DrillSchedule:
             attempts_today = await self._drills_on_day(name, now.date())
             if any(state.phase for state in attempts_today):
                 continue
-            if (peers := peers_of(self._manager)) and await peers.leaves_to_peer(plan):
+            if (peers := self._manager.peers()) and await peers.leaves_to_peer(plan):
                 continue
             actor = Actor(name=self._manager.name, reason=f"scheduled by DrillPlan/{name}")
             control = InProcessDrillControl(self._manager, plan.spec, actor, name, is_scheduled=True)

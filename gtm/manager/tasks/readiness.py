@@ -10,7 +10,7 @@ import uuid
 from contextlib import suppress
 
 from gtm.control.hook_orders import HookOrders
-from gtm.control.manager_protocol import Manager, wait_for_state
+from gtm.control.manager import Manager, wait_for_state
 from gtm.control.views.readiness import observer_of
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey, ServiceKey

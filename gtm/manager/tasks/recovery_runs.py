@@ -15,7 +15,7 @@ import msgspec
 from gtm.api.handlers.publications import Publisher
 from gtm.api.publication_wait import wait_until_published
 from gtm.control.hook_orders import HookOrders
-from gtm.control.manager_protocol import Manager, wait_for_revision, wait_for_state
+from gtm.control.manager import Manager, wait_for_revision, wait_for_state
 from gtm.control.writes.recovery_runs import (
     delete_orders,
     hook_result,

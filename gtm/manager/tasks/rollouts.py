@@ -10,7 +10,7 @@ from contextlib import nullcontext, suppress
 
 import structlog
 
-from gtm.control.manager_protocol import Manager, wait_for_state
+from gtm.control.manager import Manager, wait_for_state
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.routing.rollout.machine import advance
 from gtm.runtime.supervision import TaskSupervisor

@@ -13,7 +13,7 @@ import structlog
 from msgspec import UNSET
 from msgspec.structs import replace
 
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes.switchover import AbandonedSwitchovers
 from gtm.control.writes.transactions import Actor, commit
 from gtm.model.document import GlobalService

@@ -4,7 +4,7 @@
 import asyncio
 from contextlib import suppress
 
-from gtm.control.manager_protocol import Manager, wait_for_state
+from gtm.control.manager import Manager, wait_for_state
 from gtm.control.timeline.recorder import TimelineRecorder
 from gtm.model.errors import StaleWrite, StoreUnavailable
 from gtm.runtime.waiting import until_tick_s

@@ -6,7 +6,7 @@ from collections.abc import Callable, Collection, Sequence
 from itertools import product
 from typing import Literal, NamedTuple
 
-from gtm.control.manager_protocol import Manager, wait_for_state
+from gtm.control.manager import Manager, wait_for_state
 from gtm.dns.answer_table.table import AnswerTable, ZoneTable
 from gtm.dns.protocol.name import name_to_text
 from gtm.dns.tools.client import QueryFailed

@@ -15,7 +15,7 @@ from msgspec.structs import replace
 from gtm.control.drills.kill_switch import decode_entry, describe_kill_switch, entry_at, start_blockers
 from gtm.control.drills.local_runner import planned_shares
 from gtm.control.drills.repository import DrillRepository
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.override_switch import wait_for_latest_overrides
 from gtm.control.writes.transactions import Actor

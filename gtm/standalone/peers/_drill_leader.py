@@ -13,7 +13,7 @@ from functools import partial
 
 from gtm.control.drills.kill_switch import decode_entry, entry_at
 from gtm.control.drills.repository import DrillRepository
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes.transactions import Actor, raise_unless_forced
 from gtm.drill.manager_api import SharesBySource, unrestored_shares
 from gtm.drill.records import LOCK, DrillLock, Event, State, state_key

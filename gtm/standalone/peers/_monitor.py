@@ -9,8 +9,7 @@ from ipaddress import ip_address
 
 from msgspec.structs import replace
 
-from gtm.control.manager_protocol import Manager
-from gtm.control.views.alerts import tracker_of
+from gtm.control.api_backend import ApiBackend
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.manager.settings import StandaloneSettings
 from gtm.model.name_servers import NodeDifference, NodeState, NodeStatus
@@ -92,7 +91,7 @@ class NodeMonitor:
 
     def __init__(
         self,
-        manager: Manager,
+        manager: ApiBackend,
         name: str,
         listeners: Sequence[ListenAddress],
         get_table: Callable[[], AnswerTable | None],
@@ -156,7 +155,7 @@ class NodeMonitor:
             resources=digests,
             overrides=override_effects(world),
             keys=key_uses(table) if table else {},
-            open_incidents=len(tracker_of(self._manager).latest),
+            open_incidents=len(self._manager.incident_tracker.latest),
         )
 
 

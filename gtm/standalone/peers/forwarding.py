@@ -11,7 +11,7 @@ from functools import partial
 import msgspec
 
 from gtm.api.handlers.changes import NewOverride, build_override
-from gtm.control.manager_protocol import Manager
+from gtm.control.manager import Manager
 from gtm.control.writes.failback import fail_back
 from gtm.control.writes.override_switch import switch_overrides, wait_for_latest_overrides
 from gtm.control.writes.transactions import Actor, override_lock_errors

@@ -2,7 +2,6 @@
 """What a surviving manager shows and sends while etcd loses a member, and then its quorum."""
 
 from contextlib import AsyncExitStack
-from types import SimpleNamespace
 
 import pytest
 from prometheus_client import CollectorRegistry
@@ -25,6 +24,7 @@ from tests.support.checked_servers import OK
 from tests.support.command import Command
 from tests.support.etcd import EtcdCluster
 from tests.support.ports import free_port
+from tests.support.static_manager import StaticManager
 from tests.support.stream_server import StreamServer
 from tests.support.waiting import until, until_answered
 from tests.support.webhooks import Receiver, destination
@@ -157,5 +157,7 @@ async def test_a_learner_without_an_endpoint_does_not_count_towards_the_quorum()
         store = EtcdStore(EtcdClientConfig(etcd.endpoints), CollectorRegistry())
         stack.push_async_callback(store.close)
         assert len(await store.members()) == 2
-        members = await etcd_members_of(SimpleNamespace(connected=True, store=store))
+        manager = StaticManager()
+        manager.store = store
+        members = await etcd_members_of(manager)
         assert members.listed == ["m0"]

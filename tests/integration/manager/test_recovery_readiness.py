@@ -47,7 +47,11 @@ async def until_state(stage, node, state):
 
 
 def metrics(app):
-    families = [family for family in FleetMetrics(app).collect() if family.name.startswith("gtm_recovery")]
+    families = [
+        family
+        for family in FleetMetrics(app, app.incident_tracker).collect()
+        if family.name.startswith("gtm_recovery")
+    ]
     return [sample.value for family in families for sample in family.samples]
 
 

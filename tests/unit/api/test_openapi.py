@@ -11,7 +11,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.api.app import api_application
 from gtm.api.auth.middleware import Authenticator
-from tests.unit.api.test_reference import Nobody
+from tests.support.static_manager import StaticManager
 
 TEXT = files("gtm.api").joinpath("openapi.json").read_text()
 DOCUMENT: dict[str, Any] = msgspec.json.decode(TEXT)
@@ -23,7 +23,9 @@ OPERATIONS = {
 
 
 def test_every_route_is_there_with_the_body_that_its_handler_reads() -> None:
-    application = api_application(Nobody(), CollectorRegistry(), authenticator=Authenticator("control.test"))
+    application = api_application(
+        StaticManager(), CollectorRegistry(), authenticator=Authenticator("control.test")
+    )
     routes = {
         (route.method, route.resource.canonical): route.handler.route.handler
         for route in application.router.routes()

@@ -2,9 +2,8 @@
 """docs/reference/api.md says what the application offers beside the routes that stand in api-routes.md."""
 
 import re
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any, get_args
+from typing import get_args
 
 from aiohttp import web
 from prometheus_client import CollectorRegistry
@@ -14,51 +13,9 @@ from gtm.api.auth.middleware import Authenticator
 from gtm.api.http import responses
 from gtm.api.http.route import PREFIX
 from gtm.api.schemas.responses import Fault
-from gtm.identity.sources.svid_files import Identity
-from gtm.model.plan import RoutingPlan
-from gtm.model.world import World
-from gtm.routing.compute import compute_plan
-from gtm.store.memory import MemoryStore
-from gtm.store.protocol import Store
+from tests.support.static_manager import StaticManager
 
 PAGE = (Path(__file__).resolve().parents[3] / "docs" / "reference" / "api.md").read_text()
-
-
-class Nobody:
-    """A process that knows one world and does nothing."""
-
-    name = "m1"
-    connected = ready = True
-    heartbeat_s = 5.0
-
-    def __init__(self, world: World | None = None) -> None:
-        self.world = world or World()
-        self.plan: RoutingPlan = compute_plan(self.world)[0]
-        self.store: Store = MemoryStore()
-
-    def state_age_s(self) -> float:
-        return 0.0
-
-    def digests(self) -> dict[str, Any]:
-        return {"plan": "", "table": None, "assignments": {}}
-
-    def settled(self) -> bool:
-        return True
-
-    def assignment_digests(self) -> dict[str, str]:
-        return {}
-
-    def faults(self):
-        return []
-
-    def findings(self) -> list[str]:
-        return []
-
-    def signer(self) -> Identity | None:
-        return None
-
-    def subscribe(self, _listener: Callable[[object], None]) -> Callable[[], None]:
-        return lambda: None
 
 
 def _routes(application: web.Application) -> set[tuple[str, str]]:
@@ -71,9 +28,11 @@ def _routes(application: web.Application) -> set[tuple[str, str]]:
 
 def test_the_routes_are_those_of_the_application() -> None:
     written = set(re.findall(r"^\| (GET|POST|DELETE|PUT) \| `(/[^`]*)` \|", PAGE, re.MULTILINE))
-    application = api_application(Nobody(), CollectorRegistry(), authenticator=Authenticator("control.test"))
+    application = api_application(
+        StaticManager(), CollectorRegistry(), authenticator=Authenticator("control.test")
+    )
     assert written == {route for route in _routes(application) if not route[1].startswith(PREFIX)}
-    health = _routes(health_application(Nobody(), CollectorRegistry()))
+    health = _routes(health_application(StaticManager(), CollectorRegistry()))
     assert {path for _, path in health} == {"/healthz", "/readyz", "/metrics"}
 
 

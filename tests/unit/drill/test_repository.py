@@ -30,15 +30,15 @@ from gtm.store import codec, keys
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Delete, Put
 from tests.support.records import report, service
+from tests.support.static_manager import StaticManager
 from tests.unit.api.mutation_cases import CLUSTERS, Followed, _fill, following
-from tests.unit.api.test_reference import Nobody
 
 ANN = Actor(name="ann", reason="rehearsal")
 BOB = Actor(name="bob", reason="no")
 DRAIN = read_drill_scenario("title: t\nmethod: [{name: d, provider: {fault: drain, cluster: eu}}]").spec
 
 
-class Keeper(Nobody):
+class Keeper(StaticManager):
     """A manager of the followed store, whose world is always current."""
 
     def __init__(self, followed: Followed) -> None:

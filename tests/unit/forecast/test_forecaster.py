@@ -157,10 +157,10 @@ async def test_each_source_peaks_at_its_own_time(site):
         rates = {(SERVICE, TOTAL): 100, (SERVICE, "cluster:eu"): eu, (SERVICE, "cluster:us"): 100 - eu}
         file.record(START + hour * HOUR, rates)
     await site.sample(0, eu=80, us=20)
-    found = await expected_demand(site, (START + 18 * HOUR) * STEP_S)
+    found = await expected_demand(site.forecaster, site.world, site.plan, (START + 18 * HOUR) * STEP_S)
     assert found == {SERVICE: pytest.approx({"cluster:eu": 20, "cluster:us": 80}, abs=1)}
     with pytest.raises(ConfigError, match="within the next 7 days"):
-        await expected_demand(site, (START + 8 * DAY) * STEP_S)
+        await expected_demand(site.forecaster, site.world, site.plan, (START + 8 * DAY) * STEP_S)
 
 
 def test_overload_times_leave_out_a_drained_cluster():

@@ -3,7 +3,6 @@
 
 import re
 from dataclasses import replace
-from types import SimpleNamespace
 
 import msgspec
 import pytest
@@ -32,7 +31,7 @@ from gtm.model.single_active import ActiveRecord
 from gtm.model.vote import WitnessHeartbeat
 from gtm.routing.calls import describe_calls, telling_signals
 from tests.support.request_streams import CART, UNKNOWN_HOST, WEB, Streams, calls
-from tests.unit.api.test_reference import Nobody
+from tests.support.static_manager import StaticManager
 from tests.unit.control.views.test_incident_metrics import subjects
 
 SEEDS = range(102, 107)
@@ -273,10 +272,14 @@ def test_an_intended_shutdown_pages_nobody():
 
 def test_the_metrics_report_a_shutdown_until_90_s_after_its_rollback():
     def shut_down(streams):
-        manager = Nobody(streams.world)
+        manager = StaticManager(streams.world)
         manager.plan = streams.plan
-        manager.change_log = SimpleNamespace(changes=tuple(streams.changes))
-        (gauge,) = (each for each in FleetMetrics(manager).collect() if each.name == "gtm_service_shut_down")
+        manager.recent_changes = lambda: tuple(streams.changes)
+        (gauge,) = (
+            each
+            for each in FleetMetrics(manager, manager.incident_tracker).collect()
+            if each.name == "gtm_service_shut_down"
+        )
         return [sample.labels["gtm_service"] for sample in gauge.samples]
 
     assert shut_down(broken(503)[0]) == []

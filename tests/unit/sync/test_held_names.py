@@ -6,7 +6,7 @@ import re
 import pytest
 import yaml
 
-from gtm.control.manager_protocol import wait_for_revision
+from gtm.control.manager import wait_for_revision
 from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.table import compile_table
 from gtm.manager.outputs.dns import compile_zones

@@ -6,7 +6,7 @@ import asyncio
 import pytest
 from structlog.testing import capture_logs
 
-from gtm.control.manager_protocol import wait_for_revision
+from gtm.control.manager import wait_for_revision
 from gtm.control.writes.audit_store import last_change_revision
 from gtm.runtime.waiting import cancel_and_wait
 from gtm.sync.controller import SyncController

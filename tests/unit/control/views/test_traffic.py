@@ -17,8 +17,8 @@ from gtm.model.signals import Signal
 from gtm.model.vote import WitnessHeartbeat
 from gtm.routing.compute import compute_plan
 from tests.support import targets
+from tests.support.static_manager import StaticManager
 from tests.support.targets import FRA1, WEB
-from tests.unit.api.test_reference import Nobody
 
 FAST = Signal(attempts=600, window_s=60, latency=(0, 0, 0, 600))
 BAD = Signal(attempts=50, window_s=5, errors=20, latency=(0,) * 9 + (50,))
@@ -147,7 +147,7 @@ def test_an_address_keeps_its_last_changes():
 )
 async def test_requests_are_validated(path, status):
     gate = OwnerAuthenticator("token", "ann")
-    application = api_application(Nobody(targets.fleet()), CollectorRegistry(), authenticator=gate)
+    application = api_application(StaticManager(targets.fleet()), CollectorRegistry(), authenticator=gate)
     async with TestClient(TestServer(application), headers={"Authorization": "Bearer token"}) as client:
         assert (await client.get(f"/api/v1/{path}")).status == status
 

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from gtm.control.manager_protocol import ResourceFile, wait_for_revision
+from gtm.control.manager import ResourceFile, wait_for_revision
 from gtm.control.writes.audit_store import last_change_revision
 from gtm.control.writes.undo_requests import check_undo_request
 from gtm.model.errors import GuardRefused

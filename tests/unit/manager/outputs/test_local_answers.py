@@ -1,14 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """A DNS node's own results, and the ways in which following them could make an incident worse."""
 
-from types import SimpleNamespace
-
 import pytest
 from msgspec.structs import replace
 
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.control.diagnostics.service_health import services_failing_open
-from gtm.control.views.alerts import active_alerts
 from gtm.control.views.local_answers import local_answer_alerts
 from gtm.manager.outputs.local_answers import (
     NO_FAILURES,
@@ -38,6 +35,7 @@ from gtm.monitor.witness.votes import WitnessProbeResult
 from gtm.xds.snapshot import _findings
 from gtm.xds.translator.shared_resources import read_catalog
 from tests.simulation.scripted import ScriptedFleet
+from tests.support.static_manager import StaticManager, active_alerts
 from tests.unit.monitor.witness.worlds import cluster, gateway, witness, world
 
 FRA, NYC, SIN, FRA6 = "192.0.2.1", "192.0.2.2", "192.0.2.3", "2001:db8::1"
@@ -134,10 +132,9 @@ def test_a_damaged_file_of_results_does_not_prevent_a_start(tmp_path, content):
 
 
 def manager(state, connected=True):
-    plan = next_cycle(Cycle(), state).plan
-    return SimpleNamespace(
-        name="m", world=state, plan=plan, connected=connected, ready=True, faults=list, state_age_s=float
-    )
+    process = StaticManager(state)
+    process.name, process.plan, process.connected = "m", next_cycle(Cycle(), state).plan, connected
+    return process
 
 
 def test_other_nodes_deviations_are_shown_only_while_their_heartbeats_are_current():
