@@ -83,7 +83,7 @@ async def until_moved(eu: Stage, addresses: Iterable[str], backend: str) -> list
 
 
 def _amiss(manager: SmallManager) -> dict[str, str]:
-    rows = gateway_views(manager.world, {})
+    rows = gateway_views(manager.world, {}, etcd_connected=True)
     return {row.gateway: row.state for row in rows if row.state != "SYNCED"}
 
 

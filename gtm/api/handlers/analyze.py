@@ -79,7 +79,7 @@ async def analyze(manager: Manager, body: Analyze) -> Analysis:
     return await asyncio.to_thread(analysis_of, manager.world, body.text, etcd_connected=manager.connected)
 
 
-def analysis_of(world: World, manifest_text: str | None, *, etcd_connected: bool = True) -> Analysis:
+def analysis_of(world: World, manifest_text: str | None, *, etcd_connected: bool) -> Analysis:
     """Analyze `world` with the manifests in `manifest_text` applied.
 
     Errors in `manifest_text` become findings too.

@@ -149,10 +149,9 @@ def run_row(
     plan_time: float,
     split: SubsetSplit | None = None,
     *,
-    calendar: Calendar | None = None,
+    calendar: Calendar,
 ) -> RolloutRow:
     """Return the row of a run at plan time `plan_time`. `split` is what the plan made of this record."""
-    calendar = calendar or Calendar()
     weights = split.weights if split else {}
     end = plan_time if record.finished_at is None else record.finished_at
     return RolloutRow(

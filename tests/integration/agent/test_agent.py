@@ -140,7 +140,11 @@ async def test_gateways_are_in_step_only_with_the_assignment_that_their_agent_ho
         def states() -> list[str]:
             world = manager.world
             own = build_snapshot(world, compute_plan(world)[0], "eu").of(ASSIGNMENT)[MARKER].version
-            return [row.state for each in (own, "newer") for row in gateway_views(world, {"eu": each})]
+            return [
+                row.state
+                for each in (own, "newer")
+                for row in gateway_views(world, {"eu": each}, etcd_connected=True)
+            ]
 
         await eu.until(lambda: is_served(manager.report(), 2), "served and healthy")
         await eu.until(lambda: states() == ["SYNCED", "PENDING"], "in step with its own alone")

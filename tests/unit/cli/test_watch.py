@@ -42,7 +42,7 @@ def status() -> Status:
         incidents=[SILENT],
         findings=[],
         clusters=fleet.cluster_views(WORLD, PLAN),
-        witnesses=fleet.witness_views(WORLD),
+        witnesses=fleet.witness_views(WORLD, etcd_connected=True),
         gateways=[GatewayRow("eu", "eu-1", "SYNCED", "", "d", "d", "a", since_s=0, remaining={}, nacks=[])],
         overrides=[],
         services=1,

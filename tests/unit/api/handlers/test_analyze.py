@@ -193,6 +193,8 @@ def test_a_route_to_a_service_in_fewer_clusters_gets_a_warning(protocol, exporte
     world = world.evolve(services=world.services.set(ServiceKey("shop", "web-primary"), reports))
     primary = f"{{destination: {{host: web-primary}}, weight: {weight}}}"
     own = f"{{destination: {{host: web}}, weight: {100 - weight}}}"
-    findings = analysis_of(world, routes(f"{protocol}: [{{route: [{primary}, {own}]}}]")).findings
+    findings = analysis_of(
+        world, routes(f"{protocol}: [{{route: [{primary}, {own}]}}]"), etcd_connected=True
+    ).findings
     hints = [finding.hint for finding in findings if finding.rule == "routes-to-fewer-clusters"]
     assert hints == ["export shop/web-primary in us too"] * warns

@@ -42,11 +42,11 @@ def test_all_views_are_json_and_deterministic(world: World) -> None:
     plan = compute_plan(world)[0]
     shown = [
         fleet.cluster_views(world, plan),
-        fleet.witness_views(world),
+        fleet.witness_views(world, etcd_connected=True),
         fleet.service_views(plan),
         fleet.service_view(world, WEB, plan.services[str(WEB)]),
         fleet.override_views(world),
-        fleet.gateway_views(world, {}),
+        fleet.gateway_views(world, {}, etcd_connected=True),
         fleet.document_views(world),
     ]
     text = msgspec.json.encode(shown)
@@ -107,7 +107,7 @@ def test_witness_rows_tell_who_may_vote(world: World) -> None:
     world = world.evolve(heartbeats=beats.set("eu", cut_off).delete("us"))
     ledger = ClusterLedger(silent=HeartbeatLoss(at=1.0))
     world = world.evolve(cluster_ledgers=world.cluster_ledgers.set("us", ledger))
-    rows = {row.name: row for row in fleet.witness_views(world)}
+    rows = {row.name: row for row in fleet.witness_views(world, etcd_connected=True)}
     assert (rows["ap"].may_vote, rows["eu"].may_vote, rows["us"].may_vote) == (True, False, False)
     assert (rows["us"].heartbeat, rows["us"].silent) == (False, True)
     assert rows["m1"].site == "eu"
@@ -160,7 +160,7 @@ def test_overrides_are_shown_with_the_time_they_still_last(world: World) -> None
 )
 def test_gateway_states(world: World, status: GatewayStatus, state: str) -> None:
     shown = world.evolve(gateways=Map({"eu": Map({"gw": status})}))
-    (row,) = fleet.gateway_views(shown, {"eu": "d"})
+    (row,) = fleet.gateway_views(shown, {"eu": "d"}, etcd_connected=True)
     assert (row.state, row.assignment) == (state, "d")
     assert len(_alarms(shown)) == (1 if state == "NACK" else 0)
 
@@ -171,7 +171,7 @@ def test_a_refusal_names_the_document_that_answers_for_it(world: World) -> None:
     status = GatewayStatus(connected=True, applied_digest="a", wanted_digest="a", nacks=(nack,))
     shown = world.evolve(gateways=Map({"eu": Map({"gw": status})}))
     assert [line for line in _alarms(shown) if name in line and "script load error" in line]
-    rows = fleet.gateway_views(shown, {})
+    rows = fleet.gateway_views(shown, {}, etcd_connected=True)
     assert nacks_of(name, rows) == ["gw of eu: script load error"]
     assert nacks_of("EnvoyFilter/shop/other", rows) == []
 
@@ -243,7 +243,7 @@ def test_gateways_whose_assignment_is_withheld_are_not_synced(world: World) -> N
         heartbeats=world.heartbeats.set("m2", manager),
         gateways=Map({name: Map({"gw": status}) for name in ("eu", "us")}),
     )
-    eu, us = fleet.gateway_views(withheld, {"eu": "last"})
+    eu, us = fleet.gateway_views(withheld, {"eu": "last"}, etcd_connected=True)
     assert (eu.state, eu.why) == ("PENDING", "manager m2 withholds its configuration")
     assert "withholds" not in us.why
 
@@ -259,7 +259,7 @@ def test_gateways_of_an_agent_without_manager_are_in_step_with_nothing(
     cut_off = world.evolve(
         heartbeats=world.heartbeats.set("eu", beat), gateways=Map({"eu": Map({"gw": status})})
     )
-    (row,) = fleet.gateway_views(cut_off, {})
+    (row,) = fleet.gateway_views(cut_off, {}, etcd_connected=True)
     assert (row.state, row.since_s) == (state, since_s if state == "PENDING" else 0)
     assert [alarm.startswith("eu: its agent has had no manager for 40 s") for alarm in _alarms(cut_off)] == (
         [True] if NOW - since_s > UNSERVED_S else []
@@ -270,7 +270,10 @@ def test_an_agents_last_word_is_not_taken_for_the_present(world: World) -> None:
     status = GatewayStatus(connected=True, applied_digest="a", wanted_digest="a")
     told = world.evolve(gateways=Map({"eu": Map({"gw": status})}))
     frozen = told.evolve(cluster_ledgers=Map({"eu": ClusterLedger(silent=HeartbeatLoss(at=1.0))}))
-    rows = [*fleet.gateway_views(frozen, {}), *fleet.gateway_views(told, {}, etcd_connected=False)]
+    rows = [
+        *fleet.gateway_views(frozen, {}, etcd_connected=True),
+        *fleet.gateway_views(told, {}, etcd_connected=False),
+    ]
     assert [(row.state, row.why) for row in rows] == [
         ("UNKNOWN", "its agent is silent"),
         ("UNKNOWN", "this manager can't reach etcd"),

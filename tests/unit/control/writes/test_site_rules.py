@@ -106,7 +106,11 @@ def test_a_new_gap_is_rejected_by_apply_the_file_and_the_analysis(message):
     assert [str(each) for each in planned.findings if message in each.message] == [rejection]
     with pytest.raises(ConfigError, match=message):
         reload(world, *others, manifest)
-    assert [row.severity for row in analysis_of(world, text).findings if message in row.message] == ["error"]
+    assert [
+        row.severity
+        for row in analysis_of(world, text, etcd_connected=True).findings
+        if message in row.message
+    ] == ["error"]
 
 
 @pytest.mark.parametrize("message", GAPS)
@@ -116,9 +120,11 @@ def test_a_stored_gap_loads_and_opens_an_incident(message):
     assert not reload(world, *others, manifest).documents_to_write
     assert not rejections(world, annotated(manifest, {"team": "shop"}))
     assert any(message in incident.summary for incident in resource_incidents(routing_findings(world)))
-    assert [row.severity for row in analysis_of(world, None).findings if message in row.message] == [
-        "warning"
-    ]
+    assert [
+        row.severity
+        for row in analysis_of(world, None, etcd_connected=True).findings
+        if message in row.message
+    ] == ["warning"]
 
 
 def test_a_stored_gap_excuses_no_other_name_and_may_move_in_its_list():

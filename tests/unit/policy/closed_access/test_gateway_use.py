@@ -33,7 +33,7 @@ WITH_TARGETS = edited(ROUTE.others[0], targets=[{"cluster": "fra", "address": "1
 def test_a_skipped_route_rule_is_reported_only_if_gateways_serve_its_service(world, service, is_reported):
     text = text_of(service, ROUTE.others[1], ROUTE.affected)
     applied = prepare(world, load_documents(text)[0], ()).findings
-    for findings in (applied, analysis_of(world, text).findings):
+    for findings in (applied, analysis_of(world, text, etcd_connected=True).findings):
         skipped = [each for each in findings if "external clients of route/web skip rule" in each.message]
         assert [each.severity for each in skipped] == ["warning"] * is_reported
 

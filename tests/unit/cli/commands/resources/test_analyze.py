@@ -32,7 +32,7 @@ def _code(text: str, *flags: str) -> int:
 def test_a_route_to_nothing_is_an_error_that_refuses_no_change(text: str) -> None:
     assert (_code(SERVICE + text), _code(text)) == (1, 0)
     world = with_changes_applied(World(), load_documents(SERVICE)[0])
-    live = analysis_of(world, text).findings
+    live = analysis_of(world, text, etcd_connected=True).findings
     assert ("error", "traffic-rules-unfit") in [(each.severity, each.rule) for each in live]
     assert not prepare_text(world, text).failed_checks
 
