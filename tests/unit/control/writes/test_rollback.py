@@ -17,6 +17,7 @@ from gtm.store import codec, keys
 from gtm.store.fold import fold_batch
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Delete, Put, StoreKeyChange
+from tests.support.static_manager import StaticManager
 
 ANN = transactions.Actor(name="ann", reason="test")
 WEB = DocumentKey("GlobalService", "shop", "web")
@@ -31,11 +32,8 @@ def service(port, name="web"):
     return document
 
 
-class Fleet:
+class Fleet(StaticManager):
     """A manager that reads the store after each change."""
-
-    def __init__(self):
-        self.store, self.world = MemoryStore(), World()
 
     def has_caught_up(self, _revision):
         return True
