@@ -16,7 +16,7 @@ from collections.abc import Callable, Coroutine
 from contextlib import AsyncExitStack
 from http import HTTPStatus
 from pathlib import Path
-from typing import Any, TextIO
+from typing import TextIO
 
 import aiohttp
 import msgspec
@@ -150,7 +150,7 @@ class LoadGenerator:
             group.create_task(self._pace(self._config.dns_per_second, self._dns_query_sender()))
 
     async def _pace(
-        self, requests_per_second: float, send_nth_request: Callable[[int], Coroutine[Any, Any, None]]
+        self, requests_per_second: float, send_nth_request: Callable[[int], Coroutine[object, object, None]]
     ) -> None:
         """Open loop: the next request starts on time whether or not the last one is answered."""
         started_at = time.monotonic()
@@ -174,7 +174,7 @@ class LoadGenerator:
 
     def _caller_request_sender(
         self, caller: EgressCaller, session: aiohttp.ClientSession
-    ) -> Callable[[int], Coroutine[Any, Any, None]]:
+    ) -> Callable[[int], Coroutine[object, object, None]]:
         async def call(request_index: int) -> None:
             if os.path.exists(caller.paused):  # noqa: ASYNC240  # a look-up on tmpfs
                 return
@@ -200,7 +200,7 @@ class LoadGenerator:
 
     def _client_request_sender(
         self, client: ExternalClient, session: aiohttp.ClientSession
-    ) -> Callable[[int], Coroutine[Any, Any, None]]:
+    ) -> Callable[[int], Coroutine[object, object, None]]:
         resolver = self._resolver(client.address)
 
         async def visit(_number: int) -> None:
@@ -221,7 +221,7 @@ class LoadGenerator:
 
         return visit
 
-    def _dns_query_sender(self) -> Callable[[int], Coroutine[Any, Any, None]]:
+    def _dns_query_sender(self) -> Callable[[int], Coroutine[object, object, None]]:
         sources = [(client.source, client.address) for client in self._config.clients if not client.pinned]
 
         async def look_up(query_index: int) -> None:
