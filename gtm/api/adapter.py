@@ -96,7 +96,7 @@ class Routes(list[ApiRoute]):
 
 def _response_type(annotation: object) -> object:
     """Return the JSON type, a tuple of alternatives, or None if the handler only streams."""
-    members = get_args(annotation) if isinstance(annotation, Union) else (annotation,)
+    members = get_args(annotation) if get_origin(annotation) is Union else (annotation,)
     types = tuple(
         get_args(member)[0] if get_origin(member) is Page else member
         for member in members

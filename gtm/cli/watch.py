@@ -169,7 +169,7 @@ def status_lines(status: Status) -> dict[str, str]:
 def describe_node(node: NodeStatus) -> str:
     """Return the state of a `gtm up` node, with the kinds of its differences and its count of incidents."""
     kinds = dict.fromkeys(difference.kind for difference in node.differences)
-    state = "this node" if node.state == "self" else node.state
+    state: str = "this node" if node.state == "self" else node.state
     state = f"{state} in {', '.join(kinds)}" if kinds else state
     count = node.open_incidents
     return state if count is None else f"{state}, {count or 'no'} incident{'' if count == 1 else 's'}"

@@ -203,7 +203,7 @@ async def phase(repository: DrillRepository, id_: str, body: Entering, actor: Ac
     """
     override_ids = await repository.enter(id_, body.number, _redacted(actor))
     agent_actions = await repository.wait_for_agents(id_) if body.number == 1 else ()
-    return Entered(overrides=override_ids, done=list(agent_actions))
+    return Entered(overrides=list(override_ids), done=list(agent_actions))
 
 
 @routes.post("drills/{id}/beat")
@@ -227,7 +227,7 @@ async def recover(
 async def restore(repository: DrillRepository, id_: str, body: DrillRestoreRequest, actor: Actor) -> Removed:
     """Remove the drill's overrides."""
     removed = await repository.restore(id_, _redacted(actor), at_once=body.at_once)
-    return Removed(removed)
+    return Removed(list(removed))
 
 
 @routes.post("drills/{id}/report")
@@ -254,7 +254,7 @@ async def approve(repository: DrillRepository, id_: str, body: Why, actor: Actor
 @routes.post("drills/stop", needs_state=False)
 async def stop(repository: DrillRepository, body: Why, actor: Actor) -> Removed:
     """Engage the kill switch: end all drills and block new ones."""
-    return Removed(await repository.stop(_redacted(actor)))
+    return Removed(list(await repository.stop(_redacted(actor))))
 
 
 @routes.delete("drills/stop")
