@@ -83,8 +83,9 @@ class Agent:
         yield from self._local.tasks()
         watch_records = partial(self._local.gates.records.run, store, self._lineages, self._peers.ask_all)
         yield Task("active records", watch_records)
-        if owners := self._local.secret_owners:
-            yield Task("kept secrets", partial(owners.read_profile, store, self._settings.cluster))
+        yield Task(
+            "kept secrets", partial(self._local.secret_owners.read_profile, store, self._settings.cluster)
+        )
         thresholds = self._local.gateway_server.signal_tracker.thresholds
         yield Task("signal thresholds", partial(follow_thresholds, store, thresholds))
         responses = self._local.gateway_server.signal_tracker.responses

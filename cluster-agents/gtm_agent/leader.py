@@ -231,8 +231,7 @@ class Leader:
         await local.is_identified.wait()
         await local.gateway_addresses.refresh()
         await local.balancers.refresh()
-        if local.secret_owners:
-            local.secret_owners.restore(publisher.stored().get(keys.profile(self._settings.cluster)))
+        local.secret_owners.restore(publisher.stored().get(keys.profile(self._settings.cluster)))
         reporter.restore()
         self._hooks.restore(publisher.stored())
         reporter.publish_profile()  # must precede reports that name its gateways

@@ -134,11 +134,10 @@ class AgentLocalComponents:
             self._round_trips.set_assignment(self.merger.assignment)
             self._update_grpc_and_imports(self.merger.assignment)
 
-    def _open_secret_owners(self) -> SecretOwners | None:
+    def _open_secret_owners(self) -> SecretOwners:
         """The operator writes a static service list, so its checks may name any secret."""
-        if not isinstance(self.source, KubernetesSource):
-            return None
-        return SecretOwners(self.source, self._settings.checks, self._settings.state_dir)
+        settings, has_one_owner = self._settings, not isinstance(self.source, KubernetesSource)
+        return SecretOwners(self.source, settings.checks, settings.state_dir, has_one_owner=has_one_owner)
 
     def _open_sidecar_server(
         self,
@@ -169,7 +168,7 @@ class AgentLocalComponents:
         settings = self._settings
         prometheus = AgentPrometheusClient(settings.prometheus)
         observer = HealthObserver(
-            self.secret_owners or self.source,
+            self.secret_owners,
             self._on_health_changed,
             registry,
             prometheus,
@@ -274,7 +273,8 @@ class AgentLocalComponents:
         """Return the cluster's profile without its gateways."""
         return ClusterProfile(
             kubernetes_uid=self.gates.records.kubernetes_uid or UNSET,
-            kept_secrets=self.secret_owners.kept if self.secret_owners else UNSET,
+            kept_secrets=self.secret_owners.kept,
+            plaintext_secrets=self.secret_owners.kept_plaintext,
         )
 
     async def _identify_cluster(self) -> None:
@@ -331,7 +331,8 @@ class AgentLocalComponents:
             self.source.alerts() if isinstance(self.source, StaticSource | KubernetesSource) else []
         )
         certificate_alerts = self._certificates.alerts() if self._certificates else []
-        return [*source_alerts, *map(Problem, (*certificate_alerts, *self.observer.alerts()))]
+        other_alerts = map(Problem, (*certificate_alerts, *self.observer.alerts()))
+        return [*source_alerts, *other_alerts, *self.secret_owners.alerts()]
 
     def services_with_refused_ports(self) -> tuple[str, ...]:
         return tuple(sorted({*self._refused_ports.services(), *self._ejected_ports.services()}))

@@ -9,6 +9,8 @@ from typing import NamedTuple
 
 from gtm.model.document.health_check import HealthCheck
 
+PLAINTEXT_FIX = "write `protocol: HTTPS`, or `protocol: HTTP` if plaintext is intended"
+
 
 class ForeignSecret(NamedTuple):
     """A file that a namespace's check sends, although it is outside that namespace's directory."""

@@ -86,6 +86,8 @@ class ClusterProfile(msgspec.Struct, frozen=True, kw_only=True):
     """The UID of the namespace kube-system, which changes when the cluster is rebuilt."""
     kept_secrets: tuple[tuple[str, str], ...] | msgspec.UnsetType = msgspec.UNSET
     """Each namespace and secret file outside its directory that its annotations' checks may still send."""
+    plaintext_secrets: tuple[tuple[str, str], ...] | msgspec.UnsetType = msgspec.UNSET
+    """Each service and secret file that its check may still send in plaintext without a `protocol`."""
 
 
 class LocalityHealth(msgspec.Struct, frozen=True, kw_only=True):

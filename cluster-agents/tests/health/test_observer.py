@@ -173,7 +173,11 @@ async def test_a_restarted_agent_keeps_the_leader_until_it_has_a_result(tmp_path
     async with Site().running() as leader, Site(REPLICA).running() as replica:
         async with observing(database(leader.port, replica.port, health_check=HTTP), tmp_path):
             await until((tmp_path / "leaders.json").exists)
-        unreadable = {**HTTP, "headers": [{"name": "Authorization", "valueFile": "missing"}]}
+        unreadable = {
+            **HTTP,
+            "protocol": "HTTP",
+            "headers": [{"name": "Authorization", "valueFile": "missing"}],
+        }
         async with observing(
             database(leader.port, replica.port, health_check=unreadable), tmp_path
         ) as observer:

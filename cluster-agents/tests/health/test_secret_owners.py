@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Which secrets a server on loopback receives from the checks of annotations."""
+"""Which secrets a server on loopback receives from the checks of an agent."""
 
 import asyncio
 from contextlib import asynccontextmanager
 from dataclasses import replace
 
 import pytest
+from msgspec import UNSET
 from prometheus_client import CollectorRegistry
 
 from gtm.model.ids import ServiceKey
@@ -16,6 +17,7 @@ from gtm.store import keys
 from gtm.store.codec import encode
 from gtm.store.memory import MemoryStore
 from gtm.store.protocol import Put
+from gtm_agent.health import secret_owners
 from gtm_agent.health.observer import HealthObserver
 from gtm_agent.health.secret_owners import SecretOwners
 from gtm_agent.probes.prometheus import AgentPrometheusClient
@@ -28,8 +30,9 @@ SHOP, BLOG = ServiceKey("shop", "web"), ServiceKey("blog", "web")
 WITHOUT_LIST, EMPTY_LIST = ClusterProfile(), ClusterProfile(kept_secrets=())
 
 
-def checked(key, site, file_name="shop/token"):
+def checked(key, site, file_name="shop/token", protocol="HTTP"):
     check = {"interval": "50ms", "timeout": "60s", "headers": [{"name": "X-Key", "valueFile": file_name}]}
+    check |= {"protocol": protocol} if protocol else {}
     endpoints = [{"address": "127.0.0.1", "port": site.port}]
     declared = {"namespace": "shop", "name": "web", "port": 80, "endpoints": endpoints, "health_check": check}
     service = desired_services(StaticServices.model_validate({"services": [declared]}), "services.yaml")[SHOP]
@@ -37,12 +40,12 @@ def checked(key, site, file_name="shop/token"):
 
 
 class Agent:
-    def __init__(self, directory, services):
+    def __init__(self, directory, services, *, has_one_owner=False):
         (directory / "shop").mkdir(exist_ok=True)
         (directory / "shop/token").write_text("hunter2")
         settings, self._services = CheckSettings(secrets_dir=directory), services
         self.want_labels = self.update = None
-        self.owners = SecretOwners(self, settings, directory / "state")
+        self.owners = SecretOwners(self, settings, directory / "state", has_one_owner=has_one_owner)
         self._observer = HealthObserver(
             self.owners, lambda _: None, CollectorRegistry(), AgentPrometheusClient(None), settings
         )
@@ -116,3 +119,71 @@ async def test_a_kept_secret_waits_for_etcd_only_without_saved_state(tmp_path):
             await until(lambda: bool(blog.requests) and (tmp_path / "state/kept-secrets.json").exists())
         async with Agent(tmp_path, checked(BLOG, blog)).running() as agent:
             assert agent.doubt(BLOG) == ""
+
+
+@pytest.mark.parametrize("has_one_owner", [False, True])
+@pytest.mark.parametrize(
+    ("profile", "is_sent"),
+    [
+        (None, False),
+        (ClusterProfile(plaintext_secrets=()), False),
+        (ClusterProfile(plaintext_secrets=(("shop/api", "shop/token"), ("shop/web", "shop/other"))), False),
+        (ClusterProfile(plaintext_secrets=(("shop/web", "shop/token"),)), True),
+        (EMPTY_LIST, True),
+        (WITHOUT_LIST, True),
+    ],
+)
+async def test_only_a_check_that_ran_without_a_protocol_keeps_running(
+    tmp_path, profile, is_sent, has_one_owner
+):
+    async with Site().running() as site:
+        agent = Agent(tmp_path, checked(SHOP, site, protocol=None), has_one_owner=has_one_owner)
+        agent.owners.restore(profile and encode(profile))
+        async with agent.running():
+            assert any(b"hunter2" in request for request in site.requests) is is_sent
+            assert ("write `protocol: HTTPS`" in agent.doubt(SHOP)) is not is_sent
+            assert (("shop/web", "shop/token") in agent.owners.kept_plaintext) is is_sent
+            alerts = [str(alert) for alert in agent.owners.alerts()]
+            assert ["shop/web" in alert and "`protocol: HTTPS`" in alert for alert in alerts] == [
+                True
+            ] * is_sent
+            agent.update(checked(SHOP, site))
+            await until(lambda: bool(site.requests) and not agent.doubt(SHOP))
+            assert not agent.owners.alerts()
+
+
+async def test_a_check_that_moved_to_https_does_not_return_to_plaintext_by_default(tmp_path):
+    async with Site().running() as site:
+        agent = Agent(tmp_path, checked(SHOP, site, protocol=None))
+        agent.owners.restore(encode(EMPTY_LIST))
+        async with agent.running():
+            agent.update(checked(SHOP, site, protocol="HTTPS"))
+            agent.update(checked(SHOP, site, protocol=None))
+            await until(lambda: "in plaintext" in agent.doubt(SHOP))
+
+
+async def test_a_services_file_waits_for_etcd_only_with_an_unknown_plaintext_check(tmp_path, monkeypatch):
+    monkeypatch.setattr(secret_owners, "_PROFILE_WAIT_S", 3600)
+    async with Site().running() as site:
+        async with Agent(tmp_path, checked(BLOG, site), has_one_owner=True).running() as agent:
+            assert (agent.doubt(BLOG), agent.owners.kept) == ("", UNSET)
+        services = checked(SHOP, site, protocol=None)
+        agent, reported = Agent(tmp_path, services, has_one_owner=True), []
+        task = asyncio.create_task(agent.owners.run(reported.append))
+        await until(lambda: agent.update is not None)
+        assert not reported
+        agent.owners.restore(encode(WITHOUT_LIST))
+        await until((tmp_path / "state/plaintext-secrets.json").exists)
+        await cancel_and_wait(task)
+        assert reported[0] == services
+        async with Agent(tmp_path, services, has_one_owner=True).running() as restarted:
+            assert (restarted.doubt(SHOP), len(restarted.owners.alerts())) == ("", 1)
+
+
+async def test_an_unknown_plaintext_check_does_not_hold_back_the_services_without_etcd(tmp_path, monkeypatch):
+    monkeypatch.setattr(secret_owners, "_PROFILE_WAIT_S", 0.05)
+    async with Site().running() as site:
+        agent = Agent(tmp_path, checked(SHOP, site, protocol=None), has_one_owner=True)
+        async with agent.running():
+            assert "in plaintext" in agent.doubt(SHOP)
+            assert not site.requests

@@ -191,8 +191,7 @@ spec:
                 properties:
                   protocol:
                     description: '`HTTP` and `HTTPS` send a GET request, `TCP` connects, `GRPC` calls grpc.health.v1.Health,
-                      and `ICMP` sends a ping. In a GlobalService, a check with a `valueFile` header must set it. Default:
-                      HTTP.'
+                      and `ICMP` sends a ping. A check with a `valueFile` header must set it. Default: HTTP.'
                     type: string
                     enum:
                     - HTTP
@@ -344,8 +343,7 @@ spec:
                   properties:
                     protocol:
                       description: '`HTTP` and `HTTPS` send a GET request, `TCP` connects, `GRPC` calls grpc.health.v1.Health,
-                        and `ICMP` sends a ping. In a GlobalService, a check with a `valueFile` header must set it. Default:
-                        HTTP.'
+                        and `ICMP` sends a ping. A check with a `valueFile` header must set it. Default: HTTP.'
                       type: string
                       enum:
                       - HTTP

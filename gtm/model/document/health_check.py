@@ -231,7 +231,7 @@ class HealthCheck(Part):
 
     protocol: CheckProtocol = "HTTP"
     """`HTTP` and `HTTPS` send a GET request, `TCP` connects, `GRPC` calls grpc.health.v1.Health, and
-    `ICMP` sends a ping. In a GlobalService, a check with a `valueFile` header must set it."""
+    `ICMP` sends a ping. A check with a `valueFile` header must set it."""
     port: ValidPortNumber | None = None
     """Port to check. The default is the port of the target or endpoint."""
     path: RequestPath = "/"

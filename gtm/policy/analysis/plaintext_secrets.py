@@ -3,6 +3,7 @@
 
 from collections.abc import Iterator
 
+from gtm.model.check_secrets import PLAINTEXT_FIX
 from gtm.model.document import GlobalService
 from gtm.model.document.health_check import HealthCheck
 from gtm.policy.finding import Finding, Severity, finding_on
@@ -23,5 +24,5 @@ def plaintext_finding(severity: Severity, service: GlobalService, name: str, che
         service,
         f"spec.{service.spec.check_path(name)}.protocol",
         f"the check sends the secret in {', '.join(check.plaintext_secret_files)} in plaintext",
-        "write `protocol: HTTPS`, or `protocol: HTTP` if plaintext is intended",
+        PLAINTEXT_FIX,
     )

@@ -345,7 +345,9 @@ async def test_a_check_that_cannot_run_does_not_close_a_manual_primary(tmp_path)
     async with two_clusters(tmp_path) as fleet:
         db = Database(fleet)
         await db.start()
-        db.export(without="eu-2", headers=[{"name": "Authorization", "valueFile": "missing"}])
+        db.export(
+            without="eu-2", protocol="HTTP", headers=[{"name": "Authorization", "valueFile": "missing"}]
+        )
         await db.set_mode("manual")
         await eventually(lambda: fleet.manager.world.services[DB]["eu"].doubt, "eu cannot run the check")
         async with db.open_sessions:

@@ -157,6 +157,7 @@ async def test_one_agent_speaks_and_another_takes_over(cluster: Cluster, tmp_pat
         kube_system = await cluster.api.get("/api/v1/namespaces/kube-system", KubernetesObject)
         assert profile.kubernetes_uid == kube_system.metadata.uid
         assert profile.kept_secrets == (("shop", "blog/earlier"),)
+        assert profile.plaintext_secrets == (("shop/earlier", "blog/earlier"),)
         await export_with_secret(cluster, "later")
         await agents.until_doubt("later", "secret file blog/later does not belong to namespace shop")
         await agents.until_doubt("earlier", "secret file blog/earlier: No such file")
