@@ -264,6 +264,17 @@ class HttpRoutingRule:
             return self.direct_response.status >= HTTPStatus.BAD_REQUEST
         return self.redirect is None and self.fault is not None and self.fault.abort_per_million == MILLION
 
+    def split_origins(self, called: ServiceKey | None) -> tuple[ServiceKey, ...]:
+        """Return the services that the split is from. `called` owns the requested host, if any service does.
+
+        A split that omits that service is also from its first destination.
+        """
+        if not self.split:
+            return ()
+        if called is None or called.namespace != self.split[0].namespace:
+            return (self.split[0],)
+        return (called,) if called in self.split else (called, self.split[0])
+
     def for_caller_port(self, called_service_port: int) -> HttpRoutingRule:
         """Return the rule as it applies to callers of an additional port."""
         return replace(

@@ -25,7 +25,7 @@ from gtm.policy.translate.authorization import (
     security_of,
     selects_ingress_gateway,
 )
-from gtm.policy.translate.canaries import canary_origins, split_services
+from gtm.policy.translate.canaries import split_services
 from gtm.policy.translate.document_set import DocumentSet
 from gtm.policy.translate.service_routes import TranslatedRoutes
 from gtm.policy.translate.sidecar_ingress import ports_in_rules
@@ -154,7 +154,7 @@ def _canaries_of(service: GlobalService, routes: TranslatedRoutes) -> set[tuple[
         for group in routes.http_routes[service.service]
         for called in {service.service if host in own_hosts else None for host in group.hosts}
         for rule in group.rules
-        for origin in canary_origins(rule.split, called)
+        for origin in rule.split_origins(called)
         for canary in rule.split
     }
 

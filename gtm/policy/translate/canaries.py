@@ -29,18 +29,6 @@ def split_services(destinations: Sequence[ServiceKey | None]) -> Split:
     return keys if len(destinations) > 1 and len({key.namespace for key in keys}) == 1 else ()
 
 
-def canary_origins(split: Split, called: ServiceKey | None) -> tuple[ServiceKey, ...]:
-    """Return the services that a split is from. `called` is the owner of the requested host, if it has one.
-
-    A split that omits that service is also from its first destination.
-    """
-    if not split:
-        return ()
-    if called is None or called.namespace != split[0].namespace:
-        return (split[0],)
-    return (called,) if called in split else (called, split[0])
-
-
 def outline_route(route: HttpRoutePart, namespace: str, host_index: HostIndex) -> RouteOutline:
     return RouteOutline(
         [host_index.find(target.destination.host, namespace) for target in route.route],

@@ -12,6 +12,7 @@ from functools import partial
 import msgspec
 from msgspec.structs import replace
 
+from gtm.control.api_backend import ApiBackend
 from gtm.control.drills.kill_switch import decode_entry, describe_kill_switch, entry_at, start_blockers
 from gtm.control.drills.local_runner import planned_shares
 from gtm.control.drills.repository import DrillRepository
@@ -35,7 +36,7 @@ _ATTEMPTS = 5
 
 
 class DrillFollower:
-    def __init__(self, manager: Manager, link: PeerLink) -> None:
+    def __init__(self, manager: ApiBackend, link: PeerLink) -> None:
         self._manager = manager
         self._link = link
         self._repository = DrillRepository(manager)

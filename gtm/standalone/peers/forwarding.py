@@ -11,7 +11,7 @@ from functools import partial
 import msgspec
 
 from gtm.api.handlers.changes import NewOverride, build_override
-from gtm.control.manager import Manager
+from gtm.control.api_backend import ApiBackend
 from gtm.control.writes.failback import fail_back
 from gtm.control.writes.override_switch import switch_overrides, wait_for_latest_overrides
 from gtm.control.writes.transactions import Actor, override_lock_errors
@@ -58,7 +58,7 @@ class _Applied(msgspec.Struct):
 class Forwarder:
     """Implements `gtm.control.peer_protocol.Peers`."""
 
-    def __init__(self, manager: Manager, link: PeerLink, monitor: NodeMonitor) -> None:
+    def __init__(self, manager: ApiBackend, link: PeerLink, monitor: NodeMonitor) -> None:
         self._manager = manager
         self._link = link
         self._monitor = monitor

@@ -10,7 +10,6 @@ from gtm.model.document.istio.traffic_policy import ConsistentHashPart
 from gtm.model.ids import ServiceKey
 from gtm.model.joint_security import joint_security
 from gtm.model.security import ServiceSecurity
-from gtm.policy.translate.canaries import canary_origins
 from gtm.xds.ir.port import ServicePortConfig, ServiceTimeouts
 from gtm.xds.ir.service import CanaryRoute, DestinationServiceSettings, Service, ServiceKeyAndPortId
 from gtm.xds.resources import names
@@ -83,7 +82,7 @@ def _canary_security(
     """Yield the policies of each canary that inherits some, for every port and subset that it has."""
     callers = (service.key, None) if service.hosts.attached else (service.key,)
     canaries = dict.fromkeys(
-        (canary_origins(rule.split, called), destination.service)
+        (rule.split_origins(called), destination.service)
         for rule in service.http_rules
         for destination in (rule.destinations if rule.split else ())
         for called in callers

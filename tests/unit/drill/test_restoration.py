@@ -5,6 +5,7 @@ import pytest
 
 from gtm.control.drills.aftermath import routing_after
 from gtm.control.drills.local_runner import InProcessDrillControl
+from gtm.control.drills.repository import DrillRepository
 from gtm.drill.records import State
 from gtm.drill.restoration import unrestored_routes
 from gtm.drill.scenarios.parser import read_drill_scenario
@@ -24,6 +25,7 @@ class Drill(InProcessDrillControl):
         self.fleet = ScriptedFleet({"eu": "eu", "us": "us"}, {"m1": ("eu", "eu")}, routing=routing)
         text = f"title: t\nmethod: [{{name: f, provider: {{{fault}, cluster: {cluster}}}}}]"
         self.spec = read_drill_scenario(text).spec
+        self.fleet.drill_repository = lambda: DrillRepository(self.fleet)
         super().__init__(self.fleet, self.spec, None)
 
     def set_healthy(self, cluster, count):

@@ -9,6 +9,7 @@ import pytest
 
 from gtm.control.drills.local_runner import InProcessDrillControl
 from gtm.control.drills.recovery_runs import leftover_drains
+from gtm.control.drills.repository import DrillRepository
 from gtm.control.writes.transactions import Actor
 from gtm.drill.records import LOCK, DrillLock, RecoveryBaseline, State, state_key
 from gtm.drill.recovery.round_trip import RoundTrip
@@ -49,6 +50,9 @@ class LaggingManager:
 
     def __init__(self):
         self.store, self.world = SlowStore(), standby_fleet.checked(standby_fleet.fleet())
+
+    def drill_repository(self):
+        return DrillRepository(self)
 
     async def begin(self):
         state = State(

@@ -73,7 +73,7 @@ def test_the_doctor_advises_a_switchover_only_while_etcd_is_reachable(is_connect
     risks = find_risks(
         DoctorInput(world=world, now_s=world.clock, heartbeat_s=1, etcd_connected=is_connected)
     )
-    advice = " ".join(risk.remedy for risk in risks if risk.rule == "health")
+    advice = " ".join(risk.fix for risk in risks if risk.kind == "health")
     assert ("gtm switchover" in advice) == is_connected
     assert ("restore etcd first" in advice.lower()) != is_connected
 

@@ -97,17 +97,12 @@ def test_a_wildcard_covers_no_host_below_an_owned_name_or_in_another_zone(host, 
 
 
 @pytest.mark.parametrize(
-    ("mode", "options", "expected"),
-    [
-        ("observe", {}, True),
-        (None, {}, False),
-        (None, {"by_default": True}, True),
-        ("serve", {"by_default": True}, False),
-    ],
+    ("mode", "by_default", "expected"),
+    [("observe", False, True), (None, False, False), (None, True, True), ("serve", True, False)],
 )
-def test_a_services_own_mode_overrides_the_default(mode, options, expected):
-    world = state(listing("shop/web", HOST, mode=mode))
-    assert is_observed(world, ServiceKey("shop", "web"), **options) is expected
+def test_a_services_own_mode_overrides_the_default(mode, by_default, expected):
+    world = state(listing("shop/web", HOST, mode=mode)).evolve(observes_by_default=by_default)
+    assert is_observed(world, ServiceKey("shop", "web")) is expected
 
 
 @pytest.mark.parametrize(

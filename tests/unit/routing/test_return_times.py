@@ -26,7 +26,7 @@ def after_pause():
 
 def ages_s(world):
     rows = _failback_rows(world.service_ledgers[WEB], world.clock, world.calendar)
-    return {row["returned_s"] for row in rows} - {None}
+    return {row.returned_s for row in rows} - {None}
 
 
 @pytest.mark.parametrize("state", [after_cancelled_drain, after_pause])

@@ -196,13 +196,13 @@ def _everything() -> dict[str, StoreRecord]:
     return {key: record for key, record in examples().items() if key not in skipped}
 
 
-def test_a_wiped_store_keeps_all_state_except_heartbeats_and_signals() -> None:
+def test_a_wiped_store_keeps_all_state_that_can_move_traffic() -> None:
     world = _started(_everything())
     wiped = _listing({keys.EPOCH: Epoch(number=2, cluster_id=NEW)}, revision=2, cluster_id=NEW)
     after = fold_listing(world, wiped)
     assert after.position == Position(2, 2)
     assert after.epoch_cluster_id == NEW
-    assert not any((after.heartbeats, after.signals, after.signal_reports))
+    assert not any((after.heartbeats, after.signals, after.signal_reports, after.agent_access))
     assert set(after.revisions) == {keys.EPOCH}
     assert set(after.held.values()) == {2}
     kept = world.evolve(
@@ -211,6 +211,7 @@ def test_a_wiped_store_keeps_all_state_except_heartbeats_and_signals() -> None:
         heartbeats=after.heartbeats,
         signals=after.signals,
         signal_reports=after.signal_reports,
+        agent_access=after.agent_access,
         revisions=after.revisions,
         held=after.held,
     )

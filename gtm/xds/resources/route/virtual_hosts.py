@@ -26,7 +26,6 @@ from gtm.model.traffic import (
     Match,
     TextMatch,
 )
-from gtm.policy.translate.canaries import canary_origins
 from gtm.xds.ir.port import ServicePortConfig
 from gtm.xds.ir.service import Service
 from gtm.xds.resource import ROUTE, Resource, resource_from_bytes
@@ -443,7 +442,7 @@ def _add_rule_routes(
         host_owner = None if context.is_attached_host else service.key
         route_actions.set_route_destinations(template, rule, resolved, host_owner)
         if rule.split and service.destinations.canary_security:
-            mark_origins(template, canary_origins(rule.split, host_owner))
+            mark_origins(template, rule.split_origins(host_owner))
         timeout_s = timeouts.request_s if rule.timeout_s is None else rule.timeout_s
         retry_policy.set_route_timeouts(template.route, timeout_s, timeouts.idle_s)
         if rule.session is not None:

@@ -17,6 +17,7 @@ from gtm.store import codec, keys
 from gtm.store.fold import restore_world
 from gtm.store.protocol import Put
 from tests.support.fleet_api import memory_api
+from tests.support.static_manager import StaticManager
 from tests.unit.control.writes.test_rollback import WEB, service
 
 CLUSTER = """apiVersion: gtm.internal/v1alpha1
@@ -42,7 +43,7 @@ async def test_a_policy_is_rejected_only_if_it_affects_a_single_active_service(a
         "apiVersion: security.istio.io/v1\nkind: AuthorizationPolicy\n"
         f"metadata: {{namespace: shop, name: deny}}\nspec: {{selector: {{matchLabels: {{app: {app}}}}}}}"
     )
-    errors = await check_undo_request(object(), WORLD, policy, (), dry_run=True)
+    errors = await check_undo_request(StaticManager(), WORLD, policy, (), dry_run=True)
     assert (errors == []) == is_accepted
 
 
