@@ -14,7 +14,7 @@ from gtm.policy.translate.document_set import DocumentSet
 
 
 def reserved_headers(resources: DocumentSet) -> Iterator[Finding]:
-    """Reports a route that writes another spelling of an `x-gtm-` header, such as `x_gtm_caller`."""
+    """Reports a route that writes another spelling of an `x-gtm-` header, such as one with underscores."""
     routes: list[VirtualService | HTTPRoute | GRPCRoute]
     routes = [*resources.virtual_services, *resources.gateway_routes]
     for route in routes:

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """`gtm doctor`: prints the risks that a manager finds in the fleet, with their fixes."""
 
+from functools import partial
 from typing import Annotated
 
 import typer
@@ -59,35 +60,35 @@ async def doctor(
             await client.delete("doctor/accepted", {"names": revoke, "reason": reason})
         response = await client.get("doctor", DOCTOR_TIMEOUT_S)
     diagnosis = decode(Examination, response)
-
-    def print_table(console: Console) -> None:
-        for risk in diagnosis.risks:
-            remedy, _, manifests = risk.remedy.partition("\n")
-            name = f" [{risk.name}]" if risk.name else ""
-            console.print(make_grid((Text("!", style="red"), risk.what + name), ("", Text(remedy, "dim"))))
-            for line in manifests.splitlines():
-                console.print(Text(line), soft_wrap=True)  # Wrapping would break the YAML.
-        accepted = diagnosis.accepted
-        for acceptance in accepted:
-            note = Text(f"accepted by {acceptance.owner}: {acceptance.reason}", "dim")
-            console.print(make_grid(("-", f"{acceptance.what} [{acceptance.name}]"), ("", note)))
-        for advice in diagnosis.suggestions:
-            console.print(make_grid(("-", advice.what), ("", Text(advice.remedy, "dim"))))
-        for row in diagnosis.bound_services:
-            effect = f"that is ignored, because {row.problem}" if row.problem else "is lost with it"
-            console.print(make_grid(("-", f"{row.service} is bound to {row.cluster}, and {effect}")))
-        if any(risk.name for risk in diagnosis.risks):
-            console.print("To accept a risk, run: gtm doctor --accept NAME --reason TEXT")
-        if not diagnosis.risks:
-            console.print(f"nothing {'else ' if accepted else ''}found ({', '.join(diagnosis.checked)})")
-        _print_assumptions(diagnosis, console)
-        print_nodes(diagnosis, console)
-        print_etcd_size(diagnosis, console)
-        _print_root_outlook(diagnosis, console)
-
-    show(response, output, print_table)
+    show(response, output, partial(_print_diagnosis, diagnosis))
     if diagnosis.risks:
         raise typer.Exit(EXIT_FAILED)
+
+
+def _print_diagnosis(diagnosis: Examination, console: Console) -> None:
+    for risk in diagnosis.risks:
+        remedy, _, manifests = risk.remedy.partition("\n")
+        name = f" [{risk.name}]" if risk.name else ""
+        console.print(make_grid((Text("!", style="red"), risk.what + name), ("", Text(remedy, "dim"))))
+        for line in manifests.splitlines():
+            console.print(Text(line), soft_wrap=True)  # Wrapping would break the YAML.
+    accepted = diagnosis.accepted
+    for acceptance in accepted:
+        note = Text(f"accepted by {acceptance.owner}: {acceptance.reason}", "dim")
+        console.print(make_grid(("-", f"{acceptance.what} [{acceptance.name}]"), ("", note)))
+    for advice in diagnosis.suggestions:
+        console.print(make_grid(("-", advice.what), ("", Text(advice.remedy, "dim"))))
+    for row in diagnosis.bound_services:
+        effect = f"that is ignored, because {row.problem}" if row.problem else "is lost with it"
+        console.print(make_grid(("-", f"{row.service} is bound to {row.cluster}, and {effect}")))
+    if any(risk.name for risk in diagnosis.risks):
+        console.print("To accept a risk, run: gtm doctor --accept NAME --reason TEXT")
+    if not diagnosis.risks:
+        console.print(f"nothing {'else ' if accepted else ''}found ({', '.join(diagnosis.checked)})")
+    _print_assumptions(diagnosis, console)
+    print_nodes(diagnosis, console)
+    print_etcd_size(diagnosis, console)
+    _print_root_outlook(diagnosis, console)
 
 
 def _print_assumptions(diagnosis: Examination, console: Console) -> None:
