@@ -25,7 +25,7 @@ from gtm.model.syntax.printable import escape_controls, escape_line
 lazy from gtm.api.client import ApiThrottled, ApiUnreachable
 lazy from gtm.api.decoding import decode
 lazy from gtm.api.schemas.fleet import Status
-lazy from gtm.control.views.rows import ClusterRow, WitnessRow
+lazy from gtm.model.view_rows import ClusterRow, WitnessRow
 lazy from gtm.runtime.retry import Backoff
 
 if TYPE_CHECKING:

@@ -1,11 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Response schemas for the fleet's current state. Their rows are in `gtm.control.views.rows`."""
+"""Response schemas for the fleet's current state. Their rows are in `gtm.model.view_rows`."""
 
 from typing import Annotated
 
 from msgspec import UNSET, Struct, UnsetType
 
-from gtm.control.views.rows import ClusterRow, GatewayRow, OverrideRow, WitnessRow
 from gtm.model.accepted_risk import AcceptedRisk
 from gtm.model.expiry import RootOutlook
 from gtm.model.ids import (
@@ -26,6 +25,7 @@ from gtm.model.incident import Activity, Incident
 from gtm.model.json_fields import absent_means
 from gtm.model.name_servers import NodeStatus
 from gtm.model.readiness import BoundService
+from gtm.model.view_rows import ClusterRow, GatewayRow, OverrideRow, WitnessRow
 from gtm.recovery.switchover.messages import SingleActiveRow
 from gtm.store.etcd.space import Database
 

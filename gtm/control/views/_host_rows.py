@@ -3,11 +3,11 @@
 
 import weakref
 
-from gtm.control.views.rows import HostRow
 from gtm.dns.zone import static_record_types
 from gtm.model.document import DnsZone
 from gtm.model.hosts.status import HostStatus, RecordTypesByName
 from gtm.model.plan import ServicePlan
+from gtm.model.view_rows import HostRow
 
 _record_types_by_zone_id: dict[int, RecordTypesByName] = {}
 

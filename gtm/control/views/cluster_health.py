@@ -5,11 +5,11 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from gtm.control.views.rows import ClusterHealth, ClusterRow, HealthLevel
 from gtm.control.views.traffic import DEGRADED_BELOW, ServiceSummary
 from gtm.health.overrides import ActiveOverrides, resolve_overrides
 from gtm.model.outage import ClusterChecks
 from gtm.model.override import Override
+from gtm.model.view_rows import ClusterHealth, ClusterRow, HealthLevel
 from gtm.model.world import World
 from gtm.routing.eligibility import drain_percent
 

@@ -10,10 +10,10 @@ from collections import deque
 from collections.abc import AsyncIterator, Iterator
 
 from gtm.control.manager import Manager
-from gtm.control.views.rows import Past, Series
 from gtm.control.views.sampling import sampling
 from gtm.incidents import figures
 from gtm.model.plan import RoutingPlan, SourceKind
+from gtm.model.view_rows import Past, Series
 from gtm.model.world import World
 from gtm.routing.inputs.demand import DemandByCluster, demand_of
 

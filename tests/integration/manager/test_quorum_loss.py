@@ -11,10 +11,10 @@ from gtm.api.schemas.fleet import Status
 from gtm.cli.commands.inspect.status import _print_status, _print_witnesses
 from gtm.cli.watch import witness_lines
 from gtm.control.views.outage import etcd_members_of
-from gtm.control.views.rows import WitnessRow
 from gtm.model.document import GlobalService, Witness
 from gtm.model.errors import StoreUnavailable
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
+from gtm.model.view_rows import WitnessRow
 from gtm.store import codec, keys
 from gtm.store.etcd.member_health import MemberMonitor
 from gtm.store.etcd.store import EtcdClientConfig, EtcdStore

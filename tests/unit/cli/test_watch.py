@@ -13,8 +13,8 @@ from gtm.api.schemas.fleet import Digests, Status
 from gtm.cli.commands.inspect.status import _fetch_services, _print_services, _print_status, _print_witnesses
 from gtm.cli.watch import changed_lines, cluster_lines, service_lines, status_lines
 from gtm.control.views import fleet
-from gtm.control.views.rows import GatewayRow
 from gtm.model.incident import Incident, IncidentSeverity
+from gtm.model.view_rows import GatewayRow
 from gtm.routing.compute import compute_plan
 from tests.simulation.scripted import ScriptedFleet
 

@@ -5,8 +5,8 @@ import pytest
 from msgspec.structs import replace
 
 from gtm.api.schemas.fleet import Digests, Status
-from gtm.control.views.rows import ClusterRow
 from gtm.lab.readiness import unsteady_reasons
+from gtm.model.view_rows import ClusterRow
 
 CLUSTER = ClusterRow(
     name="eu",

@@ -13,7 +13,6 @@ from prometheus_client import CollectorRegistry
 from rich.console import Console
 
 from gtm.cli.commands.inspect.status import gateways_table
-from gtm.control.views.rows import GatewayRow
 from gtm.incidents.control_plane import process_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.manager.outputs.sharding import ManagerShard, withheld_assignment_alerts
@@ -27,6 +26,7 @@ from gtm.manager.planning.cycle import Cycle, next_cycle
 from gtm.model.document import Cluster
 from gtm.model.incident import IncidentSeverity
 from gtm.model.persistent_map import Map
+from gtm.model.view_rows import GatewayRow
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 from gtm.runtime.waiting import cancel_and_wait

@@ -46,7 +46,7 @@ lazy from gtm.api.client import ApiClient
 lazy from gtm.api.decoding import decode
 lazy from gtm.api.schemas.fleet import Examination, Status
 lazy from gtm.control.diagnostics.etcd_space import describe_size
-lazy from gtm.control.views.rows import ClusterRow, GatewayRow, OverrideRow, WitnessRow
+lazy from gtm.model.view_rows import ClusterRow, GatewayRow, OverrideRow, WitnessRow
 lazy from gtm.recovery.switchover.messages import SingleActiveRow
 
 _COLOURS = {"FRESH": "green", "STALE": "yellow", "LOST": "red"}

@@ -44,8 +44,8 @@ from gtm.cli.output import (
 )
 from gtm.cli.render.forecasts import show_failed_checks
 from gtm.cli.watch import Row
-from gtm.control.views.rows import GatewayRow
 from gtm.model.errors import ConfigError, GtmError
+from gtm.model.view_rows import GatewayRow
 from gtm.policy.finding import Severity, with_subjects
 from gtm.settings.yaml_parser import MAX_BYTES, MAX_DOCUMENTS
 lazy from gtm.model.document import KINDS

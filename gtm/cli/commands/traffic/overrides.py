@@ -36,11 +36,11 @@ from gtm.cli.output import (
     show_line,
 )
 from gtm.cli.render.forecasts import show_drain_advice, show_dry_run
-from gtm.control.views.rows import OverrideRow
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable
 from gtm.model.ids import Side
 from gtm.model.override import Action, is_address_or_host_name, scope_flag
 from gtm.model.syntax.quantity import parse_fraction
+from gtm.model.view_rows import OverrideRow
 
 app = typer.Typer(no_args_is_help=True)
 ReasonOption = Annotated[

@@ -6,7 +6,7 @@ import typer
 from gtm.api.decoding import decode
 from gtm.cli.commands.inspect.status import gateways_table
 from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, OutputOption, api_command, show
-from gtm.control.views.rows import GatewayRow
+from gtm.model.view_rows import GatewayRow
 
 
 @api_command

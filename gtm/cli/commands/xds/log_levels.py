@@ -21,10 +21,10 @@ from gtm.cli.output import (
     make_table,
     show,
 )
-from gtm.control.views.rows import GatewayRow
 from gtm.model.errors import ConfigError
 from gtm.model.log_levels import ALL_LOGGERS, DEFAULT_DURATION_S, MAX_DURATION_S, GatewayLogLevels, LogLevel
 from gtm.model.syntax.quantity import parse_duration
+from gtm.model.view_rows import GatewayRow
 
 _LEVELS = get_args(LogLevel)
 

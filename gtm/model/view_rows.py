@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""The rows that views return and the API publishes. Commands decode them, so this imports only the model."""
+"""The rows that views return, the API publishes and commands decode."""
 
 from typing import Annotated, Literal
 
