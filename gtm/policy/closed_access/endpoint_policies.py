@@ -25,7 +25,6 @@ from gtm.policy.translate.authorization import (
     security_of,
     selects_ingress_gateway,
 )
-from gtm.policy.translate.canaries import split_services
 from gtm.policy.translate.document_set import DocumentSet
 from gtm.policy.translate.service_routes import TranslatedRoutes
 from gtm.policy.translate.sidecar_ingress import ports_in_rules
@@ -210,7 +209,7 @@ def _with_callers(
         for group in groups
         for rule in group.rules
         if any(target.service in services for target in rule.destinations)
-        and not (key in guarded and split_services([target.service for target in rule.destinations]))
+        and not (key in guarded and rule.split)
     )
     return tuple(sorted({*services, *callers}))
 

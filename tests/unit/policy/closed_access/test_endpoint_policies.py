@@ -89,9 +89,13 @@ def services_by_cause(*manifests, **reports):
     return {closed.cause: [key.name for key in closed.services] for closed in found}
 
 
-def test_the_denials_of_a_split_keep_their_cause_once_the_canarys_labels_are_known():
+@pytest.mark.parametrize("weight", [50, 100])
+def test_the_denials_of_a_split_keep_their_cause_once_the_canarys_labels_are_known(weight):
     """An operator who accepted `canary-policies` must get no incident for the same calls."""
-    assert services_by_cause(BY_APP, SPLIT, pay_canary=labelled_report(V2, unknown_until=9)) == {
+    rule = to("pay", "pay-canary")
+    rule["route"][0]["weight"], rule["route"][1]["weight"] = 100 - weight, weight
+    report = labelled_report(V2, unknown_until=9)
+    assert services_by_cause(BY_APP, routes("pay", rule), pay_canary=report) == {
         "canary-policies": ["pay", "pay-canary"],
         "endpoint-labels": ["pay-canary"],
     }
