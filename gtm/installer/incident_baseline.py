@@ -30,10 +30,12 @@ def incident_baseline(
 
 
 def _describes_resources(incident: Incident) -> bool:
-    """A recovery plan may be unready by intent only if policies close its ports."""
-    return has_trait(incident, Trait.ALLOWS_UPGRADE) or (
-        incident.kind == "recovery-not-ready" and incident.may_be_intended
-    )
+    """Return whether the resources alone cause the incident, so that an upgrade only reports it."""
+    if incident.kind == "recovery-not-ready":
+        return incident.may_be_intended  # Policies close the plan's ports.
+    if incident.kind == "resource-warning":
+        return not incident.clusters  # A warning that names clusters also depends on the plan or an agent.
+    return has_trait(incident, Trait.ALLOWS_UPGRADE)
 
 
 def _is_accepted(incident: Incident, accepted_causes: Collection[str]) -> bool:

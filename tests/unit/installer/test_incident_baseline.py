@@ -18,3 +18,15 @@ def status_with(**start_by_cluster):
 def test_incidents_of_a_current_manager_are_known_only_by_their_ids():
     baseline = incident_baseline(status_with(ap=90), ["us"])
     assert new_incident_summaries(status_with(ap=90, eu=80, us=210), baseline) == ["eu"]
+
+
+def test_a_warning_about_a_resource_stops_an_upgrade_if_clusters_are_affected():
+    warning = Incident(
+        id="resource-warning/GlobalService/shop/web",
+        kind="resource-warning",
+        severity=IncidentSeverity.WARNING,
+        summary="shop/web: its routing policy leaves no cluster for callers in eu",
+        clusters=("us",),
+    )
+    status = FleetIncidentStatus(incidents=(warning,))
+    assert new_incident_summaries(status, incident_baseline(status_with())) == [warning.summary]

@@ -16,6 +16,7 @@ from gtm.dns.table import compile_table
 from gtm.dns.transfer.flatten import zone_records
 from gtm.dns.zone import zone_from_document
 from gtm.incidents.resources import resource_incidents, routing_findings
+from gtm.installer.incident_baseline import FleetIncidentStatus, PreUpgradeIncidents, new_incident_summaries
 from gtm.model.errors import ConfigError
 from gtm.model.persistent_map import Map
 from gtm.model.world import World
@@ -111,6 +112,14 @@ def test_a_new_gap_is_rejected_by_apply_the_file_and_the_analysis(message):
         for row in analysis_of(world, text, etcd_connected=True).findings
         if message in row.message
     ] == ["error"]
+
+
+@pytest.mark.parametrize("message", GAPS)
+def test_the_incident_of_a_stored_gap_does_not_stop_an_upgrade_midway(message):
+    others, manifest = GAPS[message]
+    incidents = tuple(resource_incidents(routing_findings(stored(*others, manifest))))
+    assert incidents
+    assert not new_incident_summaries(FleetIncidentStatus(incidents=incidents), PreUpgradeIncidents())
 
 
 @pytest.mark.parametrize("message", GAPS)
