@@ -78,6 +78,37 @@ async def request_authentication(scene: Scene) -> None:
     await _delete(scene, [authentication])
 
 
+async def canary_policy(scene: Scene) -> None:
+    """Change which endpoints a neighbour's policy selects, and move the neighbour's traffic to a canary."""
+    path = scene.fleet.egress("eu", SECURED)
+
+    def policy(**labels: str) -> dict:
+        rule = {"to": [{"operation": {"paths": ["/echo"]}}]}
+        spec = {"selector": {"matchLabels": labels}, "action": "DENY", "rules": [rule]}
+        return resource("security.istio.io/v1", "AuthorizationPolicy", SECURED, spec)
+
+    def split(weight: int) -> dict:
+        weights = ((SECURED, 100 - weight), (NOISY, weight))
+        route = [{"destination": {"host": service.name}, "weight": share} for service, share in weights]
+        spec = {"hosts": [SECURED.name], "http": [{"route": route}]}
+        return resource("networking.istio.io/v1", "VirtualService", SECURED, spec)
+
+    async def change(manifest: dict, detail: str, status: int) -> None:
+        async def has_status() -> bool:
+            async with path.http_session() as session, session.post("/echo", raise_for_status=False) as reply:
+                return reply.status == status
+
+        await _apply(scene, manifest, detail)
+        await wait_until(has_status, f"a {status} from {SECURED.name}")
+
+    await change(policy(version="v2"), "for the endpoints of v2", 403)
+    await change(policy(version="v3"), "for no endpoint", 200)
+    await change(split(100), "with the canary at 100 %", 200)
+    await change(policy(app=SECURED.name), "which the canary inherits", 403)
+    await change(split(50), "with the canary at 50 %", 403)
+    await _delete(scene, [split(50), policy()])
+
+
 async def connect_timeout(scene: Scene) -> None:
     """Change a setting of the bystanders' own service that concerns only new connections."""
 

@@ -25,6 +25,7 @@ Disturbance = Callable[[Scene], Awaitable[None]]
 DISTURBANCES: Mapping[str, Disturbance] = {
     MANIFESTS: operations.golden_manifests,
     "request-authentication": operations.request_authentication,
+    "canary-policy": operations.canary_policy,
     "connect-timeout": operations.connect_timeout,
     "session-edits": tcp_sessions.session_edits,
     "identity-callers": tcp_identity.other_callers,
