@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Remembers which changes an incident's text names. Responses and notifications have only the text."""
+"""Remembers which changes and fixes an incident's text names. Only the text leaves the process."""
 
 from collections.abc import Iterable
 from typing import NamedTuple
@@ -19,6 +19,7 @@ class ChangeReference(NamedTuple):
 
 class _IncidentWithReferences(Incident, frozen=True, kw_only=True):
     references: frozenset[ChangeReference]
+    is_partly_explained: bool
 
 
 def references_to(changes: Iterable[RecentChange]) -> set[ChangeReference]:
@@ -34,10 +35,28 @@ def references_of(incident: Incident) -> frozenset[ChangeReference]:
     return incident.references if isinstance(incident, _IncidentWithReferences) else frozenset()
 
 
+def is_partly_explained(incident: Incident) -> bool:
+    """Return whether the next step has the fixes for closed access, before the advice for other failures."""
+    return isinstance(incident, _IncidentWithReferences) and incident.is_partly_explained
+
+
 def with_references(incident: Incident, references: Iterable[ChangeReference]) -> Incident:
-    """Replace the references. Without any, the result is a plain `Incident`, which may leave the process."""
-    fields = asdict(incident)
-    fields.pop("references", None)
-    if references := frozenset(references):
-        return _IncidentWithReferences(**fields, references=references)
-    return Incident(**fields)
+    """Replace the references."""
+    return annotate(incident, references, is_partly_explained=is_partly_explained(incident))
+
+
+def annotate(
+    incident: Incident, references: Iterable[ChangeReference], *, is_partly_explained: bool
+) -> Incident:
+    """Replace all that is remembered about the incident's text."""
+    plain, references = plain_incident(incident), frozenset(references)
+    if not (references or is_partly_explained):
+        return plain
+    return _IncidentWithReferences(
+        **asdict(plain), references=references, is_partly_explained=is_partly_explained
+    )
+
+
+def plain_incident(incident: Incident) -> Incident:
+    """Return the incident in the form that may leave the process."""
+    return Incident(**{name: getattr(incident, name) for name in Incident.__struct_fields__})

@@ -15,9 +15,11 @@ from msgspec.structs import replace
 
 from gtm.incidents._change_references import (
     ChangeReference,
+    annotate,
+    is_partly_explained,
     references_in_remedy,
+    references_of,
     references_to,
-    with_references,
 )
 from gtm.incidents._recent_changes import changes_before
 from gtm.incidents.facts import LocalProcessHealth
@@ -90,7 +92,6 @@ _KINDS_OF_OUTAGES = {
     Denial.UNREACHABLE: ("service-errors", "service-down", "cluster-lost", "cluster-out"),
 }
 _MAX_ADVICE_LENGTH = 1000
-_UNEXPLAINED = "That does not explain the failures of"
 _REACTION = "gtm keeps this access closed, and moves no traffic because of it."
 
 
@@ -241,10 +242,11 @@ def _explained(
     next_step = _with_fixes("", closures)
     if unexplained:
         # An incident that waits for proof of a recovery is the previous one, which has the fixes already.
-        if _UNEXPLAINED in incident.next_step:
+        if is_partly_explained(incident):
             return incident
-        rest = f"{_UNEXPLAINED} {abbreviate_names(unexplained)}. {incident.next_step}"
-        return replace(incident, next_step=f"{next_step} {rest}")
+        rest = f"That does not explain the failures of {abbreviate_names(unexplained)}. {incident.next_step}"
+        with_fixes = replace(incident, next_step=f"{next_step} {rest}")
+        return annotate(with_fixes, references_of(incident), is_partly_explained=True)
     resources = {str(closed.resource.key) for closed in closures}
     references = set[ChangeReference]()
     for change in mistakes:
@@ -256,7 +258,7 @@ def _explained(
             references = references_to([change]) | references_in_remedy(change)
             break
     explained = replace(incident, summary=_summary(closures[0]), reaction=_REACTION, next_step=next_step)
-    return with_references(explained, references)
+    return annotate(explained, references, is_partly_explained=False)
 
 
 def _with_fixes(next_step: str, closures: Iterable[ClosedAccess]) -> str:

@@ -2,7 +2,6 @@
 """Incidents of gtm itself: etcd, stored records, and the processes that send heartbeats."""
 
 from collections.abc import Iterator
-from typing import NamedTuple
 
 from msgspec import UNSET
 from msgspec.structs import replace
@@ -84,17 +83,8 @@ def process_incidents(world: World, process_facts: LocalProcessHealth) -> Iterat
     heartbeats = world.member_heartbeats() if process_facts.is_etcd_connected else {}
     for name, heartbeat in heartbeats.items():
         clusters = () if heartbeat.roles else (name,)
-        for problem in _heartbeat_problems(name, heartbeat, process_facts):
-            yield Incident(
-                id=f"{problem.kind}/{problem.incident_id_suffix}",
-                kind=problem.kind,
-                severity=IncidentSeverity.WARNING,
-                summary=problem.summary,
-                clusters=clusters,
-                effect=problem.effect,
-                next_step=problem.next_step,
-                subject=problem.subject if problem.kind == "process-fault" else UNSET,
-            )
+        for incident in _heartbeat_incidents(name, heartbeat, process_facts):
+            yield replace(incident, clusters=clusters)
     for error in process_facts.errors:
         if error.kind == AlertKind.NAME_SERVERS_DIFFER:
             yield name_server_incident(error, world, has_peers=len(process_facts.nodes) > 1)
@@ -191,19 +181,28 @@ def incident_from_text(kind: str, affected_component: str, text: str, next_step:
     )
 
 
-class _HeartbeatProblem(NamedTuple):
-    kind: str
-    incident_id_suffix: str
-    summary: str
-    effect: str
-    next_step: str
-    subject: str = ""
+def _warning(kind: str, id_suffix: str, summary: str, effect: str, next_step: str) -> Incident:
+    return Incident(
+        id=f"{kind}/{id_suffix}",
+        kind=kind,
+        severity=IncidentSeverity.WARNING,
+        summary=summary,
+        effect=effect,
+        next_step=next_step,
+    )
 
 
-def _heartbeat_problems(
+def _process_fault(
+    process_name: str, alert: str, summary: str, next_step: str, subject: str = ""
+) -> Incident:
+    id_suffix = f"{process_name}/{message_fingerprint(alert)}"
+    return replace(_warning("process-fault", id_suffix, summary, "", next_step), subject=subject)
+
+
+def _heartbeat_incidents(
     process_name: str, heartbeat: WitnessHeartbeat, process_facts: LocalProcessHealth
-) -> Iterator[_HeartbeatProblem]:
-    """Yield the problems that a process's heartbeat shows."""
+) -> Iterator[Incident]:
+    """Yield a warning for each problem that a process's heartbeat shows."""
     ahead_s = (
         heartbeat.wall_time_s - process_facts.unix_time_s
         if heartbeat.wall_time_s and process_facts.unix_time_s is not None
@@ -212,7 +211,7 @@ def _heartbeat_problems(
     if not -ALERT_CLOCK_SKEW_S - LONGEST_LEASE_S <= ahead_s <= ALERT_CLOCK_SKEW_S:
         direction = "ahead of" if ahead_s > 0 else "behind"
         summary = f"{process_name}: its clock is {abs(ahead_s):.0f} s {direction} this process's"
-        yield _HeartbeatProblem(
+        yield _warning(
             "clock-skew", process_name, summary, "Certificates may be rejected.", "Run NTP on both."
         )
     if time_without_manager_s(heartbeat) > UNSERVED_S:
@@ -220,7 +219,7 @@ def _heartbeat_problems(
             f"{process_name}: its agent has had no manager for {time_without_manager_s(heartbeat):.0f} s"
         )
         next_step = "Check the managers' xds port and the network path to it."
-        yield _HeartbeatProblem(
+        yield _warning(
             "agent-unserved",
             process_name,
             summary,
@@ -232,36 +231,27 @@ def _heartbeat_problems(
             f"{process_name}: its new identity is invalid, so it uses the previous one: "
             f"{heartbeat.identity_fault}"
         )
-        yield _HeartbeatProblem(
+        yield _warning(
             "identity-invalid",
             process_name,
             summary,
             "",
             "Replace its identity files, then run `gtm doctor`.",
         )
-    if heartbeat.check_error:
-        summary = f"witness {process_name} cannot check {heartbeat.check_error}"
-        next_step = _check_error_advice(heartbeat.check_error)
-        yield _HeartbeatProblem(
-            "check-error", process_name, summary, "It would not see that target fail.", next_step
-        )
+    if problem := heartbeat.check_problem():
+        summary = f"witness {process_name} cannot check {problem}"
+        next_step = _check_error_advice(problem)
+        yield _warning("check-error", process_name, summary, "It would not see that target fail.", next_step)
     if process_name == process_facts.process_name:
         return  # This process reports the remaining problems as its own errors.
     for server, alert in (heartbeat.secondary_alerts or {}).items():
-        yield _HeartbeatProblem(
-            "process-fault",
-            f"{process_name}/{message_fingerprint(alert)}",
-            f"DNS node {process_name}: {alert}",
-            "",
-            f"See the log of {process_name}.",
-            server,
-        )
-    yield from _task_problems(process_name, heartbeat)
+        summary = f"DNS node {process_name}: {alert}"
+        yield _process_fault(process_name, alert, summary, f"See the log of {process_name}.", server)
+    yield from _task_incidents(process_name, heartbeat)
 
 
-def _check_error_advice(check_error: str) -> str:
-    """A heartbeat has only the error's text, so the text decides."""
-    if ": secret file " in check_error or ": client certificate " in check_error:
+def _check_error_advice(problem: Problem) -> str:
+    if problem.kind == AlertKind.CHECK_FILE:
         return (
             "Put a valid, readable file of that name into its secrets directory. "
             "`--secrets-dir` sets that directory for gtm up, and `checks.secrets_dir` for other processes."
@@ -269,12 +259,12 @@ def _check_error_advice(check_error: str) -> str:
     return "Check its `checks` settings and its resolver."
 
 
-def _task_problems(process_name: str, heartbeat: WitnessHeartbeat) -> Iterator[_HeartbeatProblem]:
+def _task_incidents(process_name: str, heartbeat: WitnessHeartbeat) -> Iterator[Incident]:
     kinds = iter(heartbeat.task_alert_kinds or ())
     for text in heartbeat.task_alerts or ():
         alert = Problem(text, kind=next(kinds, ""))
         if alert.kind == AlertKind.KUBERNETES:
-            yield _HeartbeatProblem(
+            yield _warning(
                 "kubernetes-unreadable",
                 process_name,
                 f"the agent of {process_name} {alert}",
@@ -283,10 +273,5 @@ def _task_problems(process_name: str, heartbeat: WitnessHeartbeat) -> Iterator[_
             )
             continue
         summary = f"{process_name if heartbeat.roles else f'the agent of {process_name}'}: {alert}"
-        yield _HeartbeatProblem(
-            "process-fault",
-            f"{process_name}/{message_fingerprint(text)}",
-            summary,
-            "",
-            _geoip_fix(alert, process_name) or "Its log has the details.",
-        )
+        next_step = _geoip_fix(alert, process_name) or "Its log has the details."
+        yield _process_fault(process_name, text, summary, next_step)

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from msgspec.structs import replace
 
-from gtm.incidents._change_references import ChangeReference, references_of, with_references
+from gtm.incidents._change_references import ChangeReference, plain_incident, references_of
 from gtm.incidents.wording import abbreviate_names
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.incident_kinds import Trait, has_trait
@@ -49,7 +49,7 @@ def fold_excess(incidents: Iterable[Incident]) -> list[Incident]:
             counts[kind] += 1
             references[kind] |= added
     shown = [*listed, *map(_summarize, excess.values())]
-    return sorted((with_references(incident, ()) for incident in shown), key=urgency)
+    return sorted(map(plain_incident, shown), key=urgency)
 
 
 def _summarize(incidents: Sequence[Incident]) -> Incident:

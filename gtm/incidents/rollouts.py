@@ -37,8 +37,7 @@ def rollout_incidents(world: World) -> Iterator[Incident]:
             next_step += ", correct the new version, and start the rollout again."
         else:
             continue
-        # The controller's message for a rollback begins with the same words as the state.
-        detail = f": {rollout.message}".replace(": rolled back at ", " at ", 1)
+        detail = _stored_detail(rollout.message)
         yield Incident(
             id=f"{kind}/{service}",
             kind=kind,
@@ -51,3 +50,8 @@ def rollout_incidents(world: World) -> Iterator[Incident]:
             reaction=reaction,
             next_step=next_step,
         )
+
+
+def _stored_detail(message: str) -> str:
+    """Return the text that follows the state. The stored message of a rollback repeats that state."""
+    return f": {message}".replace(": rolled back at ", " at ", 1)

@@ -171,8 +171,9 @@ class Informer[DecodedObjectT]:
                 min_delay_s = self._handle_rejection(error)
             except UNREACHABLE as error:
                 # Cut off aiohttp's details about the transfer encoding.
+                cause = type(error).__name__
                 self._record_failure(
-                    InformerState.WAITING, f"{type(error).__name__}: {str(error).partition(': <')[0]}"
+                    InformerState.WAITING, f"{cause}: {str(error).partition(': <')[0]}", cause
                 )
             if loop.time() - started_at > 1.0:
                 self._backoff.reset()
@@ -291,7 +292,7 @@ class Informer[DecodedObjectT]:
         if error.code == GONE:
             _log.info("kubernetes_history_gone", kind=self._resource.kind_name)
         else:
-            self._record_failure(InformerState.WAITING, str(error))
+            self._record_failure(InformerState.WAITING, str(error), f"HTTP {error.code}")
         return error.retry_after_s
 
     def _try_next_version(self) -> float | None:
@@ -328,11 +329,11 @@ class Informer[DecodedObjectT]:
         self.state, self._failure = InformerState.FOLLOWING, None
         self._using_last_known.set(0)
 
-    def _record_failure(self, state: InformerState, reason: str) -> None:
-        """Keep the known objects. Log only when the state or the cause changes."""
+    def _record_failure(self, state: InformerState, reason: str, cause: str = "") -> None:
+        """Keep the known objects. Log only when the state or the cause (by default, the reason) changes."""
         self._errors.inc()
         self._using_last_known.set(state is not InformerState.ABSENT)
-        cause = reason.partition(":")[0]
+        cause = cause or reason
         is_expected = state is InformerState.ABSENT and self._resource.missing_crd_poll_s
         if (state, cause) != (self.state, self._last_cause) and not is_expected:
             object_count = len(self._resource_versions)

@@ -19,6 +19,8 @@ class AlertKind(StrEnum):
     """An agent cannot follow its cluster's objects."""
     NAME_SERVERS_DIFFER = "name-servers-differ"
     """The subject is the service."""
+    CHECK_FILE = "check-file"
+    """A health check cannot use its secret file or its client certificate."""
     SECONDARY = "secondary"
     """The subject is the address of a failing secondary DNS server."""
     OUTAGE = "outage"

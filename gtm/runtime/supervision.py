@@ -49,12 +49,13 @@ class ContainedResult:
 class _TaskFailure:
     at_s: MonotonicTime
     consecutive_count: int
+    error_type: str
     error_summary: str
     restarted: bool
 
     def alert(self, task_or_item_name: str, *, with_message: bool) -> str:
         state = "failed and was restarted" if self.restarted else "failed"
-        cause = self.error_summary if with_message else self.error_summary.partition(":")[0]
+        cause = self.error_summary if with_message else self.error_type
         return (
             f"{task_or_item_name} "
             f"{'keeps failing' if self.consecutive_count >= _PERSISTENT_AFTER else state}: {cause}"
@@ -204,7 +205,10 @@ class TaskSupervisor:
         self._counter.labels(task_name).inc()
         failures = self._recent_failures()
         count = failures[task_or_item_name].consecutive_count + 1 if task_or_item_name in failures else 1
-        failures[task_or_item_name] = _TaskFailure(self._clock(), count, _summary(error), restarted)
+        error_type = type(_first_error(error)).__name__
+        failures[task_or_item_name] = _TaskFailure(
+            self._clock(), count, error_type, _summary(error), restarted
+        )
         self._failures = failures
         return failures[task_or_item_name]
 

@@ -37,7 +37,7 @@ from gtm.model.document import DrillPlan, DrillPlanSpec
 from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey, OneBasedIndex
 from gtm.model.world import World
-from gtm.routing.simulation.verdict import forecast_verdict
+from gtm.routing.simulation.verdict import assess_forecast
 
 _TEXT_OR_PLAN: JsonSchema = {
     "anyOf": [{"properties": {field: {"minLength": 1}}, "required": [field]} for field in ("text", "plan")]
@@ -145,8 +145,8 @@ async def forecast(manager: ApiBackend, caller: Caller, body: Wanted) -> DrillFo
     skipped = check_recovery(manager.world, scenario.spec, observer_of(manager))
     # `gtm drill plan --probe` sends these headers to the survivors.
     may_read_headers = bool(body.text) or _may_run_drills(caller)
-    verdict = await asyncio.to_thread(
-        forecast_verdict,
+    verdict, _ = await asyncio.to_thread(
+        assess_forecast,
         assessment.forecast.changes,
         manager.world,
         manager.plan,

@@ -9,7 +9,7 @@ from gtm.control.views.traffic import DEGRADED_BELOW, ServiceSummary
 from gtm.health.overrides import ActiveOverrides, resolve_overrides
 from gtm.model.outage import ClusterChecks
 from gtm.model.override import Override
-from gtm.model.view_rows import ClusterHealth, ClusterRow, HealthLevel
+from gtm.model.view_rows import ClusterHealth, ClusterRow
 from gtm.model.world import World
 from gtm.routing.eligibility import drain_percent
 
@@ -20,9 +20,6 @@ _SERVICE_PROBLEMS = {
     "recovering": "Requests succeed here again, and traffic is returning.",
 }
 _UNKNOWN_TARGETS = "Some of its targets have no current check result. Those targets stay in rotation."
-
-_Finding = tuple[HealthLevel, str, str]
-"""A level, a label and a sentence."""
 
 
 def with_health(
@@ -39,17 +36,17 @@ def _health(row: ClusterRow, world: World, problems: Sequence[ServiceSummary]) -
     overridden = _override_state(resolve_overrides(pairs, "", world.clock), world.clock)
     failing = [service for service in problems if name in service.affected]
     if row.stale:
-        level, label, summary = _own_checks(row.own_checks or None)
+        health = _own_checks(row.own_checks or None)
         if overridden:
-            summary += f" The {overridden[0].action} by {overridden[0].owner} stays in effect."
+            note = f"The {overridden[0].action} by {overridden[0].owner} stays in effect."
+            health = replace(health, summary=f"{health.summary} {note}")
     elif unreachable := _unreachable(row):
-        level, label, summary = unreachable
+        health = unreachable
     elif overridden:
-        level, label, summary = "neutral", *overridden[1:]
+        health = ClusterHealth(level="neutral", label=overridden[1], summary=overridden[2])
     else:
-        level, label, summary = _reported_health(row, failing)
-    names = tuple(service.service for service in failing[:MAX_SERVICES])
-    return ClusterHealth(level=level, label=label, summary=summary, services=names)
+        health = _reported_health(row, failing)
+    return replace(health, services=tuple(service.service for service in failing[:MAX_SERVICES]))
 
 
 def _override_state(overrides: ActiveOverrides, now: float) -> tuple[Override, str, str] | None:
@@ -68,46 +65,60 @@ def _override_state(overrides: ActiveOverrides, now: float) -> tuple[Override, s
     return override, label, f"{progress}By {override.owner}: {override.reason}"
 
 
-def _own_checks(checks: ClusterChecks | None) -> _Finding:
+def _own_checks(checks: ClusterChecks | None) -> ClusterHealth:
     """Without etcd, only the manager's own checks are current."""
     if checks is None:
-        return "neutral", "unknown", "This manager has no check result for the cluster."
+        return ClusterHealth(
+            level="neutral", label="unknown", summary="This manager has no check result for the cluster."
+        )
     if not checks.failed:
         summary = "It passes this manager's own checks. The health of its endpoints is unknown."
-        return "neutral", "reachable", summary
+        return ClusterHealth(level="neutral", label="reachable", summary=summary)
     reason = f": {checks.reason}" if checks.reason else ""
     summary = f"It fails {checks.failed} of {checks.passed + checks.failed} checks by this manager{reason}."
-    return ("warning", "degraded", summary) if checks.passed else ("critical", "unreachable", summary)
+    if checks.passed:
+        return ClusterHealth(level="warning", label="degraded", summary=summary)
+    return ClusterHealth(level="critical", label="unreachable", summary=summary)
 
 
-def _unreachable(row: ClusterRow) -> _Finding | None:
+def _unreachable(row: ClusterRow) -> ClusterHealth | None:
     if row.liveness == "LOST":
         summary = "The agent is silent and witnesses cannot reach the cluster, so it is out of rotation."
-        return "critical", "LOST", summary
+        return ClusterHealth(level="critical", label="LOST", summary=summary)
     if listeners := row.sides_out:
         noun = "listeners" if len(listeners) > 1 else "listener"
-        return "critical", "unreachable", f"No witness can reach its {' and '.join(listeners)} {noun}."
+        return ClusterHealth(
+            level="critical",
+            label="unreachable",
+            summary=f"No witness can reach its {' and '.join(listeners)} {noun}.",
+        )
     return None
 
 
-def _reported_health(row: ClusterRow, failing: Sequence[ServiceSummary]) -> _Finding:
+def _reported_health(row: ClusterRow, failing: Sequence[ServiceSummary]) -> ClusterHealth:
     if row.liveness == "STALE":
         summary = (
             "The agent stopped reporting. Its last report stays in effect, and the cluster still gets "
             "traffic."
         )
-        return "warning", "STALE", summary
+        return ClusterHealth(level="warning", label="STALE", summary=summary)
     if row.state != "active":
-        return "neutral", row.state, "The cluster gets no traffic."
+        return ClusterHealth(level="neutral", label=row.state, summary="The cluster gets no traffic.")
     expected = row.endpoints - row.passive_replicas
     if row.endpoints and expected <= 0:
-        return "ok", "passive", "Its replicas respond, and another cluster is active."
+        return ClusterHealth(
+            level="ok", label="passive", summary="Its replicas respond, and another cluster is active."
+        )
     if expected and not (row.healthy or row.unknown):
-        return "critical", "all down", "No endpoint is healthy."
+        return ClusterHealth(level="critical", label="all down", summary="No endpoint is healthy.")
     if failing:
-        return "warning", failing[0].health, _SERVICE_PROBLEMS[failing[0].health]
+        return ClusterHealth(
+            level="warning", label=failing[0].health, summary=_SERVICE_PROBLEMS[failing[0].health]
+        )
     if row.unknown:
-        return "warning", "unknown", _UNKNOWN_TARGETS
+        return ClusterHealth(level="warning", label="unknown", summary=_UNKNOWN_TARGETS)
     if row.healthy < DEGRADED_BELOW * expected:
-        return "warning", "degraded", "Many of its endpoints are unhealthy."
-    return "ok", "healthy", f"{row.why[0].upper()}{row.why[1:]}."
+        return ClusterHealth(
+            level="warning", label="degraded", summary="Many of its endpoints are unhealthy."
+        )
+    return ClusterHealth(level="ok", label="healthy", summary=f"{row.why[0].upper()}{row.why[1:]}.")

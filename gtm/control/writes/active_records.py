@@ -14,6 +14,7 @@ from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.multicluster_service import Export
 from gtm.model.persistent_map import Map
 from gtm.model.plan import RoutingPlan, ServicePlan
+from gtm.model.problem import Problem
 from gtm.model.release import MINIMUM_VERSION
 from gtm.model.single_active import NO_CHECK, ActiveRecord
 from gtm.model.world import World
@@ -94,7 +95,7 @@ def plan_active_records(
     return planner.changes
 
 
-def check_single_active_deletions(world: World, keys_to_delete: Collection[DocumentKey]) -> Iterator[str]:
+def check_single_active_deletions(world: World, keys_to_delete: Collection[DocumentKey]) -> Iterator[Problem]:
     """Yield a failed safety check for each single-active service that an implicit service would replace."""
     for key in keys_to_delete:
         service = world.documents.get(key)
@@ -102,9 +103,10 @@ def check_single_active_deletions(world: World, keys_to_delete: Collection[Docum
             continue
         reports = world.services.get(service.service, Map())
         if any(isinstance(report.export, Export) or report.hosts for report in reports.values()):
-            yield (
-                f"{key}: is still exported, so an implicit service would replace it and open the passive "
-                f"clusters: first remove its exports, or {_PATH}"
+            yield Problem(
+                "is still exported, so an implicit service would replace it and open the passive "
+                f"clusters: first remove its exports, or {_PATH}",
+                subject=str(key),
             )
 
 

@@ -208,7 +208,9 @@ def check_not_emptying(
     """Return the failed safety checks of a change: an unsafe or bulk deletion, an unsafe rename of a service,
     or no active cluster left.
     """
-    failed_checks = list(check_single_active_deletions(world, keys_to_delete))
+    failed_checks = [
+        f"{check.subject}: {check}" for check in check_single_active_deletions(world, keys_to_delete)
+    ]
     failed_checks += check_renamed_services(world, documents_to_write, keys_to_delete)
     failed_checks += _check_removals(world, documents_to_write, keys_to_delete, confirmed_digest)
     remaining = {key: document for key, document in world.documents.items() if key not in keys_to_delete}
@@ -247,11 +249,7 @@ def _check_removals(
 
 def _blocked_deletions(world: World, keys_to_delete: Collection[DocumentKey], digest: str) -> dict[str, str]:
     """Return the failed safety checks that concern a single resource, by resource."""
-    reasons = {
-        str(key): check.removeprefix(f"{key}: ")
-        for key in keys_to_delete
-        for check in check_single_active_deletions(world, [key])
-    }
+    reasons = {check.subject: str(check) for check in check_single_active_deletions(world, keys_to_delete)}
     return reasons | dict(_outside_held_deletion(world, keys_to_delete, digest) if digest else ())
 
 

@@ -13,7 +13,7 @@ from gtm.dns.answer_table.steering import SteeredSet
 from gtm.dns.answer_table.table import Node, encode_families
 from gtm.dns.compiler.alias import AliasChainResolver
 from gtm.dns.compiler.host_claims import apex_of
-from gtm.dns.compiler.steered_sets import service_sets
+from gtm.dns.compiler.steered_sets import name_warnings, service_sets
 from gtm.dns.protocol.message import RRType
 from gtm.dns.protocol.name import name_to_text
 
@@ -76,7 +76,9 @@ class CnameTargetRewriter:
                 self._report(owner_name, service, cname, resolution)
         sets, warnings = service_sets(service, self.inputs, replaced)
         self.findings += [
-            warning for warning in warnings if warning not in self.inputs.steered_sets[service].warnings
+            warning
+            for warning in name_warnings(service, warnings)
+            if warning not in self.inputs.steered_sets[service].warnings
         ]
         if self.chains.zones[apex].transfer is not None and _is_split_across_clusters(sets.get(RRType.CNAME)):
             self.findings.append(

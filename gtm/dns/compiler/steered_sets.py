@@ -167,22 +167,26 @@ class _SharingCompiler:
 
     def __init__(self, inputs: TableInputs) -> None:
         self._inputs = inputs
-        self._compiled: dict[Hashable, tuple[str, dict[int, SteeredSet], ServiceSteeredSets]] = {}
+        self._compiled: dict[Hashable, tuple[dict[int, SteeredSet], tuple[str, ...], ServiceSteeredSets]] = {}
 
     def compile(self, service: str) -> ServiceSteeredSets:
         plan, settings = self._inputs.plans[service], self._inputs.services.get(service, DEFAULT_SERVICE_DNS)
         key = id(plan.routes), id(plan.clusters), _answer_settings(plan), _steering_settings(settings)
         if key not in self._compiled:
             sets, warnings = service_sets(service, self._inputs)
-            result = _encode_service(plan, self._inputs, sets, warnings)
-            self._compiled[key] = service, sets, result
+            result = _encode_service(plan, self._inputs, sets, name_warnings(service, warnings))
+            self._compiled[key] = sets, warnings, result
             return result
-        first, sets, result = self._compiled[key]
+        sets, warnings, result = self._compiled[key]
         renamed = {rtype: msgspec.structs.replace(each, service=service) for rtype, each in sets.items()}
         return result._replace(
             encoded_sets=encode_families(renamed),
-            warnings=tuple([service + warning.removeprefix(first) for warning in result.warnings]),
+            warnings=name_warnings(service, warnings),
         )
+
+
+def name_warnings(service: str, warnings: Iterable[str]) -> tuple[str, ...]:
+    return tuple(f"{service}: {warning}" for warning in warnings)
 
 
 def _encode_service(
@@ -229,7 +233,7 @@ def known_records(service: str, inputs: TableInputs, clusters: Iterable[str]) ->
 def service_sets(
     service: str, inputs: TableInputs, flattened_cnames: Mapping[bytes, Outside] | None = None
 ) -> tuple[dict[int, SteeredSet], tuple[str, ...]]:
-    """Return a service's steered sets by type, and warnings.
+    """Return a service's steered sets by type, and warnings that do not name the service.
 
     `flattened_cnames` maps CNAME targets to the addresses to answer instead; without addresses, the target is
     not answered.
@@ -263,9 +267,7 @@ def service_sets(
         family_weights(route_weights, records, route, answers_partial_family=settings.answers_partial_family)
         for route_weights, route in zip(weights, routes, strict=True)
     ]
-    warnings = tuple(
-        [f"{service}: {warning}" for warning in partial_family_warnings(weights, answered_weights, records)]
-    )
+    warnings = tuple(partial_family_warnings(weights, answered_weights, records))
     for locality, route in enumerate(routes):
         if failed_families and route:
             route_settings = _last_resort_settings(settings, service_plan, route)

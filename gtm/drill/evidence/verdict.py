@@ -29,7 +29,7 @@ from gtm.drill.report.measurements import (
     count_requests,
     service_and_source,
 )
-from gtm.drill.report.result import Expectation, expect_few_failures
+from gtm.drill.report.result import NO_REQUEST, Expectation, expect_few_failures
 from gtm.model.document import DrillPlanSpec
 
 _MIN_FAILURES = 3
@@ -98,7 +98,7 @@ class Evidence:
     def caveat(self) -> str:
         """Return why a pass proves little, or an empty string."""
         if not self.requests_by_subject:
-            return "no request was measured"
+            return NO_REQUEST
         watched = named_services(self.spec).intersection(self.expected.moved_services)
         if not self.clients:
             watched = watched or set(self.expected.moved_services)

@@ -148,7 +148,7 @@ def step_chart(
     dashed = "".join(
         polyline([(mark.at_s, 0), (mark.at_s, top)], 'stroke="currentColor" stroke-dasharray="4"')
         + f'<text x="{x_of(mark.at_s):.1f}" y="{_MARGIN_TOP - 6}" text-anchor="middle">'
-        + f"{escape(_mark_label(mark))}</text>"
+        + f"{escape(mark.what)}</text>"
         for mark in phase_marks
     )
     steps = [
@@ -163,8 +163,3 @@ def step_chart(
         f'<text x="{_WIDTH}" y="{_HEIGHT - 4}" text-anchor="end">{end_s:.0f} s</text>'
         f"{axis}{dashed}{curve}</svg></figure>\n"
     )
-
-
-def _mark_label(phase_mark: Event) -> str:
-    """Return a mark's label, which is one word."""
-    return phase_mark.what.removeprefix("phase ").partition(" ")[0]

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from gtm.model.document.drill_plan import ExpectPart
 
 SCHEMA = "gtm.drill-report/1"
+NO_REQUEST = "no request was measured"
 
 ServiceFromSourceLabel = str
 """The label of one source's calls to one service, as `service from source`."""
@@ -147,13 +148,28 @@ class Report(msgspec.Struct, frozen=True, kw_only=True):
     """Which site served which client, and the services' real traffic. Null if stored before 0.6.0."""
 
 
+def explains_missing_requests(report: Report) -> bool:
+    """Return whether `why` says that no request was measured. A stored report has only that text."""
+    return NO_REQUEST in report.why
+
+
 def phase_marks(events: Iterable[Event]) -> list[Event]:
-    """Return the start of each phase and of the rollback, with a short name."""
+    """Return the start of each phase and of the rollback, with a short name such as `phase 1 of 2`.
+
+    A stored event has the phase's number only in its description, so this and `mark_label` read it there.
+    """
     return [
         Event(event.at_s, event.what.partition(":")[0], kind)
         for event in events
         if (kind := event.kind or _kind_of_old_event(event)) in (EventKind.PHASE, EventKind.RESTORING)
     ]
+
+
+def mark_label(mark: Event) -> str:
+    """Return one word for a mark in a chart: the phase's number, or `end` for the rollback."""
+    if mark.kind == EventKind.RESTORING:
+        return "end"
+    return mark.what.removeprefix("phase ").partition(" ")[0]
 
 
 def _kind_of_old_event(event: Event) -> EventKind:

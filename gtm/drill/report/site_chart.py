@@ -10,7 +10,7 @@ from math import ceil
 from typing import NamedTuple
 
 from gtm.drill.report.measurements import Second
-from gtm.drill.report.result import Report, phase_marks
+from gtm.drill.report.result import Report, mark_label, phase_marks
 from gtm.drill.report.summary import has_fault
 from gtm.drill.report.traffic import Served, ServedInterval
 
@@ -57,7 +57,7 @@ def site_chart(report: Report) -> str:
         )
         if position - labelled_at >= _MIN_LABEL_GAP:
             labelled_at = position
-            text = mark.what.replace("restoring", "end").removeprefix("phase ").partition(" ")[0]
+            text = mark_label(mark)
             labels.append(f'<span class="mark" style="left:{min(position, 0.97):.1%}">{escape(text)}</span>')
     legend = "".join(
         f'<li><i style="background:{band.colour}"></i>{escape(band.name)}: {sum(band.counts):,}</li>'

@@ -9,11 +9,17 @@ import msgspec
 
 from gtm.drill.records import EventKind
 from gtm.drill.report.recovery import describe_outage
-from gtm.drill.report.result import Expectation, Outcome, Report, phase_marks
+from gtm.drill.report.result import (
+    NO_REQUEST,
+    Expectation,
+    Outcome,
+    Report,
+    explains_missing_requests,
+    phase_marks,
+)
 from gtm.drill.report.traffic import FailureCause, RequestRate, Served
 
 UNKNOWN = "unknown"
-_NO_REQUEST = "no request was measured"
 _MAX_LISTED = 3
 _MAX_URLS = 10
 _CAUSES = ("requests of ", "DNS answers for ", "clients of ", "failed requests")
@@ -75,12 +81,13 @@ def verdict_note(report: Report) -> str:
         notes.append(_describe_miss(report, missed[0]))
     if others := [f'"{expectation.what}"' for expectation in missed[1:]]:
         notes.append(f"the drill also missed {_join(others)}")
-    if not report.requests.total and has_fault(report) and _NO_REQUEST not in report.why:
-        notes.append(_NO_REQUEST)
+    if not report.requests.total and has_fault(report) and not explains_missing_requests(report):
+        notes.append(NO_REQUEST)
     return "; ".join(notes)
 
 
 def _cause_rank(expectation: Expectation) -> int:
+    """Rank a cause before its effects. A stored expectation has a name but no kind, so the name decides."""
     ranks = (rank for rank, start in enumerate(_CAUSES) if expectation.what.startswith(start))
     return next(ranks, len(_CAUSES))
 
@@ -249,7 +256,7 @@ def _describe_destination(report: Report) -> str:
     clusters = _join(report.clusters)
     traffic = report.traffic
     if traffic is None or not report.requests.total:
-        reason = "this report does not record it" if report.requests.total else _NO_REQUEST
+        reason = "this report does not record it" if report.requests.total else NO_REQUEST
         return f"Where the traffic of {clusters} went is unknown, because {reason}."
     served = traffic.displaced
     if served is None:

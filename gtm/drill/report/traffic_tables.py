@@ -8,8 +8,6 @@ from gtm.drill.report.result import Report
 from gtm.drill.report.summary import format_rate, format_served, has_fault
 from gtm.drill.report.traffic import PERIODS, SNAPSHOT_S, ClientSites, Served
 
-_NOT_BACK = " (not back yet)"
-
 
 class NotedTable(NamedTuple):
     """A table, and a note that says how to read it."""
@@ -43,7 +41,7 @@ def client_table(report: Report) -> NotedTable:
         "During the fault, only requests after the move count. "
         "Failed requests count from the first phase to the end of the drill."
     )
-    if any(cells[-1].endswith(_NOT_BACK) for _, cells, _ in groups):
+    if traffic and any(map(_is_not_back, traffic.clients)):
         note += (
             " The drill does not wait for clients to return: a client keeps a cached DNS answer until its "
             "TTL expires."
@@ -70,8 +68,14 @@ def real_traffic_table(report: Report) -> NotedTable:
 
 def _site_cells(client: ClientSites) -> tuple[str, ...]:
     before, during, after = (client.periods.get(period, Served()) for period in PERIODS)
-    is_away = before.sites and (after.sites.keys() & during.sites.keys()) - before.sites.keys()
-    return format_served(before), format_served(during), format_served(after) + (_NOT_BACK if is_away else "")
+    note = " (not back yet)" if _is_not_back(client) else ""
+    return format_served(before), format_served(during), format_served(after) + note
+
+
+def _is_not_back(client: ClientSites) -> bool:
+    """Return whether a site that took over the client during the fault still serves it afterwards."""
+    before, during, after = (client.periods.get(period, Served()).sites.keys() for period in PERIODS)
+    return bool(before and (after & during) - before)
 
 
 def _describe_clients(service: str, clients: list[ClientSites], *, with_service: bool) -> str:

@@ -14,7 +14,7 @@ from gtm.model.rollout import PauseCause, RolloutPhase, RolloutRecord
 from gtm.model.world import World
 from gtm.routing.rollout.endpoints import describe_failures, track_failures
 from gtm.routing.rollout.observation import RolloutObservation, VersionComparison, observe
-from gtm.routing.rollout.transitions import describe_step, enter_phase, next_step
+from gtm.routing.rollout.transitions import describe_position, describe_step, enter_phase, next_step
 
 WRITE_EVERY_S = 5.0
 """How often progress within a step is stored."""
@@ -183,6 +183,6 @@ def _is_routed_to(world: World, service: ServiceKey, subset: str) -> bool:
 
 
 def _describe_rollback(record: RolloutRecord) -> str:
-    position = describe_step(record).partition(":")[0]
+    position = describe_position(record)
     weight = record.steps[record.step].weight
     return f"rolled back at {position}, where {record.new_version} had {weight} % of the traffic"

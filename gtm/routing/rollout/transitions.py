@@ -49,8 +49,13 @@ def succeed(record: RolloutRecord, now: float, actor: str = "") -> RolloutRecord
     return enter_phase(record, RolloutPhase.SUCCEEDED, now, message, actor=actor)
 
 
+def describe_position(record: RolloutRecord) -> str:
+    """Return the current wave and step, such as `wave 1 of 2, step 3 of 4`."""
+    wave = f"wave {record.wave + 1} of {len(record.waves)}, " if len(record.waves) > 1 else ""
+    return f"{wave}step {record.step + 1} of {len(record.steps)}"
+
+
 def describe_step(record: RolloutRecord) -> str:
     """Return the current wave, step and weight as a sentence."""
-    wave = f"wave {record.wave + 1} of {len(record.waves)}, " if len(record.waves) > 1 else ""
     weight = record.steps[record.step].weight
-    return f"{wave}step {record.step + 1} of {len(record.steps)}: {weight} % to {record.new_version}"
+    return f"{describe_position(record)}: {weight} % to {record.new_version}"

@@ -7,6 +7,7 @@ served, and no limit is exceeded.
 
 from collections import defaultdict
 from collections.abc import Collection, Iterator, Sequence
+from typing import NamedTuple
 
 from gtm.health.fleet import view_fleet
 from gtm.health.target_quorum import target_voters
@@ -28,7 +29,14 @@ _MAX_NAMES = 3
 _Finding = tuple[ForecastResult, str]
 
 
-def forecast_verdict(
+class Assessment(NamedTuple):
+    """A verdict and its main cause. The verdict's summary can begin with the result, unlike the cause."""
+
+    verdict: ForecastVerdict
+    cause: str
+
+
+def assess_forecast(
     forecast: Comparison,
     world: World,
     plan: RoutingPlan,
@@ -38,7 +46,7 @@ def forecast_verdict(
     rejections: Sequence[str] = (),
     action: str = "change",
     loses_quorum: bool = False,
-) -> ForecastVerdict:
+) -> Assessment:
     """Return the verdict on a forecast that starts from `plan`.
 
     `world` has the demand that the forecast assumes, and `is_current` says whether it follows etcd. `lost`
@@ -54,18 +62,18 @@ def forecast_verdict(
     def findings() -> Iterator[_Finding]:
         """Yield what applies, the deciding finding first."""
         if not is_current:
-            yield ForecastResult.UNKNOWN, "unknown: etcd is unreachable, so the state is out of date"
+            yield ForecastResult.UNKNOWN, "etcd is unreachable, so the state is out of date"
         if rejections:
             yield ForecastResult.REJECTED, f"the {action} would be rejected"
         yield from _outages(forecast)
         if over_limit:
             yield ForecastResult.FAILING, f"{_names(over_limit)} would be over the limit"
         if silent := _silent_clusters_in_use(forecast, plan, lost):
-            yield ForecastResult.UNKNOWN, f"unknown: traffic needs {_names(silent)}, whose agent is silent"
+            yield ForecastResult.UNKNOWN, f"traffic needs {_names(silent)}, whose agent is silent"
         if unchecked := _unchecked_clusters_in_use(forecast, world, plan, lost):
             yield (
                 ForecastResult.UNKNOWN,
-                f"unknown: traffic needs {_names(unchecked)}, whose check has no result",
+                f"traffic needs {_names(unchecked)}, whose check has no result",
             )
         yield from _caveats(forecast, nearly_full)
         capacity, text = _capacity(forecast, plan)
@@ -73,14 +81,15 @@ def forecast_verdict(
             yield ForecastResult.CAVEAT, f"etcd would lose its quorum, but {text}"
         yield capacity, text
 
-    result, summary = next(findings())
-    return ForecastVerdict(
+    result, cause = next(findings())
+    verdict = ForecastVerdict(
         result=result,
-        summary=summary,
+        summary=f"unknown: {cause}" if result is ForecastResult.UNKNOWN else cause,
         rejections=tuple(rejections),
         over_limit=tuple(sorted(over_limit)),
         nearly_full=tuple(sorted(nearly_full)),
     )
+    return Assessment(verdict, cause)
 
 
 def _outages(forecast: Comparison) -> Iterator[_Finding]:

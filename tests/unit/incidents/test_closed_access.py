@@ -10,9 +10,11 @@ from gtm.incidents import _closed_access
 from gtm.incidents._closed_access import DENIALS_BY_CAUSE
 from gtm.incidents.compute import compute_incidents
 from gtm.incidents.facts import LocalProcessHealth
+from gtm.incidents.folding import fold_excess
 from gtm.installer.incident_baseline import FleetIncidentStatus, PreUpgradeIncidents, new_incident_summaries
 from gtm.model.denials import Denial
 from gtm.model.ids import ServiceKey
+from gtm.model.incident import Incident
 from gtm.model.recent_changes import RecentChange
 from gtm.model.report import GatewayStatus
 from gtm.model.signals import RESPONSES_SHARD, ResponseSample, SignalReport
@@ -180,6 +182,17 @@ def test_a_change_stays_the_suspect_for_the_services_that_closed_access_does_not
     assert "accept-closed: caller-identity" in fix
     assert "rollback" not in fix
     assert "gtm rollback 7" in rest
+
+
+def test_an_incident_that_waits_for_a_recovery_gets_its_fixes_once():
+    world = denying(fleet(CASES["caller-identity"], "identity/web"), Denial.POLICY, "identity/web")
+    world = failing_after_change(world, {"identity/web": 403, "shop/web": 500})
+    first = outage_after_writing("GlobalService/shop/web", {"shop/web": 500})
+    world, result = settle_and_plan(None, world)
+    (again,) = _closed_access.with_closed_access([first], world, result.plan, LocalProcessHealth())
+    assert again.next_step == first.next_step
+    (shown,) = fold_excess([again])
+    assert type(shown) is Incident
 
 
 def test_a_scanner_pages_only_until_the_cluster_lists_its_callers():

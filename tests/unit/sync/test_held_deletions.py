@@ -8,6 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from gtm.model.errors import GuardRefused
+from gtm.model.problem import Problem
 from gtm.model.sync_record import CONFIRM_DELETION
 from gtm.runtime.waiting import cancel_and_wait
 from gtm.sync import controller, object_cache
@@ -130,11 +131,13 @@ async def test_the_managers_accept_a_digest_only_for_the_resources_that_it_holds
 
 
 @pytest.mark.parametrize(
-    "text", ["{}: is still exported", "GlobalService/shop/app01: needs {}, which is still exported"]
+    "text", ["is still exported", "GlobalService/shop/app01: needs {}, which is still exported"]
 )
 async def test_another_failed_check_is_an_incident_until_the_retry_succeeds(fleet, monkeypatch, text):
     def check(_world, keys):
-        return [text.format(key) for key in keys if key.name in (NAMES[0], NAMES[2])]
+        return [
+            Problem(text.format(key), subject=str(key)) for key in keys if key.name in (NAMES[0], NAMES[2])
+        ]
 
     with monkeypatch.context() as patch:
         patch.setattr("gtm.control.writes.transactions.check_single_active_deletions", check)

@@ -13,7 +13,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from gtm.health.link_checks import failed_links
-from gtm.model.forecast_verdict import ForecastResult, ForecastVerdict
+from gtm.model.forecast_verdict import ForecastResult
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.readiness import (
@@ -45,7 +45,7 @@ from gtm.routing.simulation.impact import ForecastBaseline, Outlook, forecast_ba
 from gtm.routing.simulation.loss_verdict import Cause, LossVerdict, describe_gaps
 from gtm.routing.simulation.losses import AfterLoss, apply_loss
 from gtm.routing.simulation.plan_diff import Comparison
-from gtm.routing.simulation.verdict import forecast_verdict
+from gtm.routing.simulation.verdict import Assessment, assess_forecast
 from gtm.routing.single_active.following import single_active_groups
 
 _MAX_REASONS = 20
@@ -99,8 +99,8 @@ def recovery_status(
             commands = []  # Each of them writes to etcd.
         if worst_state(findings) is Readiness.READY:
             loss = apply_loss(world, planned, lost, LossVerdict())  # The commands close every gap.
-            _, forecast = forecast_loss(baseline(), world, loss, plans, lost, is_current=True)
-            findings = [*_forecast_findings(forecast, lost), *findings]
+            _, assessment = forecast_loss(baseline(), world, loss, plans, lost, is_current=True)
+            findings = [*_forecast_findings(assessment, lost), *findings]
         sites.append(
             SiteReadiness(
                 site=site,
@@ -115,10 +115,10 @@ def recovery_status(
     )
 
 
-def _forecast_findings(forecast: ForecastVerdict, lost: set[str]) -> Iterator[Finding]:
-    if state := _STATE_OF_RESULT.get(forecast.result):
+def _forecast_findings(assessment: Assessment, lost: set[str]) -> Iterator[Finding]:
+    if state := _STATE_OF_RESULT.get(assessment.verdict.result):
         options = " ".join(f"--without {name}" for name in sorted(lost))
-        yield state, f"{forecast.summary.removeprefix('unknown: ')}; see `gtm whatif {options}`"
+        yield state, f"{assessment.cause}; see `gtm whatif {options}`"
 
 
 def _first_reasons(findings: list[Finding]) -> tuple[str, ...]:
@@ -190,7 +190,7 @@ def forecast_loss(
     is_current: bool,
     drained: Collection[str] = (),
     rejections: Sequence[str] = (),
-) -> tuple[Outlook, ForecastVerdict]:
+) -> tuple[Outlook, Assessment]:
     """Return the forecast of a loss and its verdict, for `gtm whatif` and `gtm recovery status`.
 
     `world` has the demand that the forecast assumes. Ready plans replace the outages that they would end.
@@ -206,7 +206,7 @@ def forecast_loss(
         unchecked_hosts=loss.verdict.unchecked_hosts or UNSET,
     )
     outlook = with_bound_services(outlook, routing, lost, drained)
-    verdict = forecast_verdict(
+    assessment = assess_forecast(
         outlook,
         world,
         routing,
@@ -216,7 +216,7 @@ def forecast_loss(
         action="drain",
         loses_quorum=loss.verdict.etcd.keeps_quorum is False,
     )
-    return replace(outlook, verdict=verdict), verdict
+    return replace(outlook, verdict=assessment.verdict), assessment
 
 
 def _needed_recoveries(plans: Iterable[PlanReadiness], lost: Collection[str]) -> tuple[NeededRecovery, ...]:
