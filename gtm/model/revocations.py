@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 import msgspec
 
 from gtm.model.document import Federation
-from gtm.model.ids import Sentence, ServiceName
+from gtm.model.ids import ServiceName
 
 FLEET = "_fleet"
 """The name of the record for the connections between clusters. Other records have a Federation's name."""
@@ -72,16 +72,3 @@ def revocation_counts(
     }
     counts[FLEET] = records.get(FLEET, Revocations()).count
     return {name: count for name, count in counts.items() if count}
-
-
-class RevocationPlan(msgspec.Struct, frozen=True, kw_only=True):
-    """What a revocation closes."""
-
-    closes: Sentence
-    """The connections that close."""
-    http_services: list[ServiceName] = []
-    """The services whose HTTP and gRPC streams between any two clusters close."""
-    tcp_services: list[ServiceName] = []
-    """The services whose TCP sessions between any two clusters close."""
-    warnings: list[Sentence] = []
-    """Who can still connect."""

@@ -9,10 +9,10 @@ from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Literal
 
-from gtm.control.views.rollouts import NOT_STARTED
 from gtm.control.writes.sync_copies import annotations_of, copies_of
 from gtm.model.document.status import RolloutStatus
 from gtm.model.rollout import RolloutPhase
+from gtm.model.rollout_rows import NOT_STARTED
 from gtm.sync.reconcile import JsonObject, ObjectSyncResult, key_of
 from gtm.sync.status import accepted_condition, condition, generation_of, readiness_conditions
 

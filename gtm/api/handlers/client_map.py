@@ -5,29 +5,12 @@ import asyncio
 from ipaddress import ip_address
 from pathlib import Path
 
-from msgspec import Struct
-
 from gtm.api.adapter import Routes
 from gtm.api.http.responses import Unavailable
+from gtm.api.schemas.responses import ClientLocation
 from gtm.control.manager import Manager
 from gtm.dns.geo.maxmind import look_up_geoip_place
 from gtm.model.errors import ConfigError
-
-
-class ClientLocation(Struct):
-    """An address's entry in the GeoIP database. Unknown parts are empty."""
-
-    continent: str = ""
-    """The continent code, such as EU."""
-    country: str = ""
-    """The ISO 3166-1 country code."""
-    subdivisions: tuple[str, ...] = ()
-    """The ISO 3166-2 codes without the country, most specific first."""
-    area: str = ""
-    """The built-in area of the entry's coordinates."""
-    sub_area: str = ""
-    """The part of that area around a site, if the coordinates are in one."""
-
 
 routes = Routes()
 

@@ -19,7 +19,7 @@ from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.model.errors import ConfigError
 from gtm.model.ids import DocumentKey
-from gtm.model.revocations import RevocationPlan
+from gtm.model.revocation_plan import RevocationPlan
 lazy from gtm.control.writes import revocations
 lazy from gtm.federation.fetch import FetchFailed
 lazy from gtm.federation.status import with_failed_calls

@@ -8,18 +8,16 @@ conditional. A forced removal of names that are pending deletion is audited befo
 from collections.abc import Sequence
 from typing import Protocol
 
-import msgspec
-
 from gtm.api.adapter import Routes
 from gtm.api.handlers.changes import DryRunRequest
 from gtm.api.http.responses import UpstreamError
+from gtm.api.schemas.publications import PublicationView
 from gtm.control.errors import NotFound
 from gtm.control.manager import Manager
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.dns.publish.report import Proposal
 from gtm.model.errors import ConfigError, GtmError
-from gtm.model.ids import ErrorText
 
 
 class RunDnsPublication(Protocol):
@@ -28,32 +26,6 @@ class RunDnsPublication(Protocol):
     async def __call__(self, *, dry_run: bool, force: bool) -> Proposal:
         """Publish, or only plan with `dry_run`, and return the changes. Raises GtmError on failure."""
         ...
-
-
-class PublicationView(msgspec.Struct, frozen=True, kw_only=True):
-    """One publication as `gtm dns publish` shows it."""
-
-    name: str
-    """The name of the DnsPublication."""
-    zone: str
-    """The zone that it writes to."""
-    target: str
-    """The DNS server, provider, directory or Kubernetes namespace."""
-    owner: str
-    """The owner id in the ownership records. Only this owner's records are changed."""
-    leader: str
-    """The manager or `gtm up` node that publishes it, or empty if there is none."""
-    state: str
-    """`published`, `held`, `failing`, `waiting` (not tried yet), `elsewhere` (another manager publishes) or
-    `refused` (another publication came first)."""
-    fault: ErrorText = ""
-    """Why it is failing, held or refused. Otherwise empty."""
-    age_s: float | None = None
-    """Seconds since the records were last up to date or held."""
-    proposal: Proposal = Proposal()
-    """The most recent changes."""
-    min_ttl_s: int = 0
-    """The shortest TTL that its records can have, or 0 if they have the service's TTL."""
 
 
 class Publisher(Protocol):

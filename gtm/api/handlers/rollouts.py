@@ -13,10 +13,11 @@ from gtm.api.http.route import REASON_IF_FORCED
 from gtm.control.errors import sanitize_input
 from gtm.control.manager import Manager
 from gtm.control.rollouts.repository import RolloutRepository
-from gtm.control.views.rollouts import RolloutRow, rollout_rows
+from gtm.control.views.rollouts import rollout_rows
 from gtm.control.writes.transactions import Actor
 from gtm.model.errors import ConfigError
 from gtm.model.ids import OneBasedIndex, ServiceKey
+from gtm.model.rollout_rows import RolloutRow
 
 MAX_TRIGGER_LENGTH = 253
 _ROLLOUT = "rollouts/{namespace}/{name}"

@@ -11,11 +11,12 @@ import msgspec
 from gtm.api.adapter import Routes
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.manager import Manager
-from gtm.control.views.client_answer import ClientAnswer, client_answer
+from gtm.control.views.client_answer import client_answer
 from gtm.control.views.service_map import ServiceMap, service_map
 from gtm.dns.answer_table.table import AnswerTable
 from gtm.dns.geo.maxmind import look_up_geoip_place
 from gtm.dns.geo.ranges import IPAddress
+from gtm.model.client_answer import ClientAnswer
 from gtm.model.errors import ConfigError
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import RoutingPlan

@@ -17,10 +17,11 @@ from gtm.api.schemas.responses import Locked, Switched
 from gtm.control.api_backend import ApiBackend
 from gtm.control.errors import NotFound
 from gtm.control.writes import transactions
-from gtm.control.writes.failback import FailbackResult, fail_back
+from gtm.control.writes.failback import fail_back
 from gtm.control.writes.override_switch import switch_overrides, wait_for_latest_overrides
 from gtm.control.writes.transactions import Actor, new_override_id
 from gtm.model.errors import ConfigError
+from gtm.model.failback_result import FailbackResult
 from gtm.model.forwarded_changes import OverrideSelector
 from gtm.model.ids import ClusterName, FractionOfOne, ServiceName
 from gtm.model.override import Action, Override

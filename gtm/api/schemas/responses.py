@@ -6,11 +6,13 @@ from typing import Annotated, Literal
 from msgspec import UNSET, Struct, UnsetType
 
 from gtm.model.affected_services import AffectedServices
+from gtm.model.agent_access import AccessState
 from gtm.model.forwarded_changes import PeerOutcome
 from gtm.model.held_edit import HeldEdit
 from gtm.model.ids import (
     AuditSequenceNumber,
     AuthMethodName,
+    ClusterName,
     DocumentName,
     DrillId,
     ErrorText,
@@ -254,6 +256,31 @@ class Confirmed(Struct):
 
     confirmed: int
     """The number of deleted keys."""
+
+
+class MismatchedAccess(Struct):
+    """The agents whose access to etcd does not match their cluster's membership."""
+
+    clusters: dict[ClusterName, AccessState]
+    """`granted` for a deleted Cluster. For one that exists again, `suspended` if its deletion ended the
+    access, or else `revoked`."""
+    etcd_endpoints: list[str]
+    """The manager's etcd endpoints. Empty unless client certificates name etcd's users."""
+
+
+class ClientLocation(Struct):
+    """An address's entry in the GeoIP database. Unknown parts are empty."""
+
+    continent: str = ""
+    """The continent code, such as EU."""
+    country: str = ""
+    """The ISO 3166-1 country code."""
+    subdivisions: tuple[str, ...] = ()
+    """The ISO 3166-2 codes without the country, most specific first."""
+    area: str = ""
+    """The built-in area of the entry's coordinates."""
+    sub_area: str = ""
+    """The part of that area around a site, if the coordinates are in one."""
 
 
 class TrustBundle(Struct):

@@ -17,13 +17,14 @@ from gtm.control.drills.kill_switch import decode_entry, entry_at, require_no_dr
 from gtm.control.errors import NotFound, sanitize_input
 from gtm.control.manager import Manager
 from gtm.control.rollouts import admission
-from gtm.control.views.rollouts import RolloutRow, recency, run_row, unstarted_row
+from gtm.control.views.rollouts import recency, run_row, unstarted_row
 from gtm.control.writes import transactions
 from gtm.control.writes.transactions import Actor
 from gtm.model.document import Rollout
 from gtm.model.errors import ConfigError, GuardRefused, StaleWrite, StoreUnavailable
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.rollout import RolloutRecord
+from gtm.model.rollout_rows import RolloutRow
 from gtm.model.world import World
 from gtm.routing.rollout import commands
 from gtm.routing.rollout.commands import start_errors

@@ -20,9 +20,10 @@ from gtm.dns.protocol.name import name_from_text, name_to_text
 from gtm.dns.responder.lookup import lookup
 from gtm.dns.table import compile_table
 from gtm.dns.zone import parse_zone
+from gtm.model.client_answer import AnswerRecords, ClientAnswer
 from gtm.model.document import ClientMapSpec
 from gtm.model.geography.site_orders import DEFAULT_CLIENTS
-from gtm.model.ids import Sentence, ServiceKey, SourceName
+from gtm.model.ids import ServiceKey
 from gtm.model.plan import RoutingPlan, Source, SourceKind
 from gtm.model.world import World
 
@@ -32,40 +33,6 @@ _PLANNED_NOTE = (
     "This process does not answer DNS queries for {host}, so this is the planned answer. "
     "The name servers may answer differently, for example until they have loaded the GeoIP file."
 )
-
-
-class AnswerRecords(msgspec.Struct, frozen=True, kw_only=True):
-    """The responses to one query type."""
-
-    type: str
-    """`A` or `AAAA`."""
-    rcode: str
-    """The response code, such as NOERROR."""
-    ttl_s: int | None
-    """The lowest TTL of the records, or null without records."""
-    records: list[str]
-    """Every address or CNAME target that a response can hold."""
-    varies: bool
-    """Whether each response holds only some of `records`."""
-
-
-class ClientAnswer(msgspec.Struct, frozen=True, kw_only=True):
-    """Where one client address goes."""
-
-    address: str
-    """The client's address."""
-    source: SourceName
-    """The client's traffic source, as `clients:<locality>`."""
-    rule: Sentence
-    """Why the client is in that locality."""
-    host: str
-    """The service's host that was looked up. Empty if the service has none."""
-    is_served: bool
-    """True if `answers` are this process's own responses, and false if they come from the plan."""
-    answers: list[AnswerRecords]
-    """The responses by query type."""
-    notes: list[Sentence]
-    """Reasons why a real client may get another answer."""
 
 
 def client_answer(

@@ -5,8 +5,6 @@ import asyncio
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 
-import msgspec
-
 from gtm.control.errors import NotFound
 from gtm.control.manager import Manager
 from gtm.control.writes import transactions
@@ -14,8 +12,8 @@ from gtm.control.writes.transactions import Actor
 from gtm.health.fleet import view_fleet
 from gtm.incidents.wording import MAX_NAMED, abbreviate_names
 from gtm.model.errors import StaleWrite
-from gtm.model.forwarded_changes import PeerOutcome
-from gtm.model.ids import ClusterName, ServiceKey, ServiceName
+from gtm.model.failback_result import FailbackResult
+from gtm.model.ids import ServiceKey
 from gtm.model.override import Action, Override
 from gtm.model.world import World
 from gtm.routing.failback import Failback, plan_failback
@@ -30,19 +28,6 @@ from gtm.store.protocol import Compare, Put
 _SERVICES_PER_WRITE = 50
 """etcd allows 128 operations in a transaction."""
 _ATTEMPTS = 8
-
-
-class FailbackResult(msgspec.Struct):
-    """The outcome of a failback."""
-
-    returning: dict[ServiceName, list[ClusterName]]
-    """The clusters whose wait ends, by service."""
-    refused: list[str]
-    """Why a named service cannot fail back. A dry run also lists the failed safety checks."""
-    notes: list[str]
-    """The services that do not wait, and what keeps other traffic from returning."""
-    peers: list[PeerOutcome] | msgspec.UnsetType = msgspec.UNSET
-    """What each peer did. Only a `gtm up` node with peers has this field."""
 
 
 async def fail_back(

@@ -17,7 +17,8 @@ from gtm.identity.svid import load_certificate
 from gtm.model.document import Cluster, Federation
 from gtm.model.errors import ConfigError, WireError
 from gtm.model.ids import DocumentKey
-from gtm.model.revocations import FLEET, RevocationPlan, Revocations, current_record, is_withdrawn
+from gtm.model.revocation_plan import RevocationPlan
+from gtm.model.revocations import FLEET, Revocations, current_record, is_withdrawn
 from gtm.model.world import World
 from gtm.policy.finding import Finding, Severity, finding_on
 from gtm.store import codec, keys

@@ -48,13 +48,6 @@ class GeoIpCodes(NamedTuple):
     """The part of that area around a site, if the coordinates are in one."""
 
 
-def place_from_api(location: Mapping[str, str]) -> GeoIpCodes:
-    """Convert the response of `GET client-location`."""
-    subdivisions = tuple(location["subdivisions"])
-    areas = location["area"], location["sub_area"]
-    return GeoIpCodes(location["continent"], location["country"], subdivisions, *areas)
-
-
 def place_from_mmdb_record(record: object, sub_areas: SubAreaFinder | None = None) -> GeoIpCodes:
     if not isinstance(record, dict):
         return GeoIpCodes()

@@ -15,7 +15,8 @@ from typing import Protocol, runtime_checkable
 from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 
-from gtm.api.handlers.publications import PublicationView, RunDnsPublication
+from gtm.api.handlers.publications import RunDnsPublication
+from gtm.api.schemas.publications import PublicationView
 from gtm.dns.answer_table.service_inputs import service_dns
 from gtm.dns.publish.desired import PublicationInputs
 from gtm.dns.publish.external_dns_dir import DirectoryPublication

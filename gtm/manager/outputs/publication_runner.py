@@ -10,7 +10,7 @@ from typing import Protocol
 import structlog
 from prometheus_client import CollectorRegistry, Counter, Gauge
 
-from gtm.api.handlers.publications import PublicationView
+from gtm.api.schemas.publications import PublicationView
 from gtm.dns.publish.report import Proposal, PublishFault
 from gtm.manager.outputs.publication_source import PublicationSource, PublisherRole
 from gtm.manager.outputs.publication_view import publication_view

@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Describes the state of a DnsPublication for the API. Pure."""
 
-from gtm.api.handlers.publications import PublicationView
+from gtm.api.schemas.publications import PublicationView
 from gtm.dns.publish.report import Proposal
 from gtm.model.document import DnsPublication, DnsPublicationSpec
 from gtm.model.document.dns.publication import CLOUDFLARE_MIN_TTL_S

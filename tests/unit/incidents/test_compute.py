@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 from rich.console import Console
 
+from gtm.api.schemas.responses import Written
 from gtm.cli.commands.inspect.status import _print_clusters, _print_incidents
 from gtm.cli.commands.resources.documents import describe_dry_run
 from gtm.control.views.fleet import cluster_views
@@ -446,7 +447,7 @@ def test_a_rejected_file_says_to_correct_it_and_suggests_no_force():
     )
     assert incident.next_step.startswith("Correct /etc/gtm.yaml.")
     refusal = "GlobalService/shop/web: comes from /etc/gtm.yaml; edit that file instead"
-    assert describe_dry_run({"refused": [refusal]}, "written") == "would not be written"
+    assert describe_dry_run(Written([], [], [refusal], []), "written") == "would not be written"
 
 
 def test_a_typo_in_the_order_gets_a_suggestion():

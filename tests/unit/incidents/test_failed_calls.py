@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: Apache-2.0
 """When the gateways' own errors are an incident, from the gateways' reports to the manager's list."""
 
-import json
 from dataclasses import replace
 from datetime import UTC, datetime
 from types import SimpleNamespace
@@ -10,8 +9,10 @@ import msgspec
 import pytest
 from rich.console import Console
 
+from gtm.api.decoding import decode
 from gtm.api.handlers import fleet as fleet_handlers
 from gtm.api.handlers.federations import federations
+from gtm.api.schemas.fleet import TrustRow
 from gtm.cli.commands.identity.federation import _print_bundles
 from gtm.federation.status import trust_bundle_statuses, with_failed_calls
 from gtm.incidents.compute import compute_incidents
@@ -202,7 +203,7 @@ def test_federation_show_names_the_gateways_that_would_miss_failed_handshakes(
     world = with_calling_partner(Cluster().fleet, tmp_path).world().evolve(gateways=gateways)
     (status,) = with_failed_calls(trust_bundle_statuses(world, "control.example", datetime.now(UTC)), world)
     console = Console(width=300, record=True)
-    _print_bundles([json.loads(json.dumps(status.row()))], console)
+    _print_bundles([decode(TrustRow, status.row())], console)
     text = console.export_text()
     assert state in text.split()
     assert ("gateways in eu do not count failed TLS handshakes" in text) != logs_handshakes

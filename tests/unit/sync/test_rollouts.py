@@ -4,7 +4,7 @@
 import msgspec
 import pytest
 
-from gtm.control.views.rollouts import RolloutRow
+from gtm.model.rollout_rows import RolloutRow
 from gtm.sync.reconcile import IN_EFFECT
 from gtm.sync.rollouts import START, conflicting_rollouts, pending_trigger, render_rollout_status
 

@@ -2,7 +2,7 @@
 """`gtm dns publish`: shows or triggers publication to external DNS. A manager does the writing."""
 
 from itertools import zip_longest
-from typing import Annotated, Any
+from typing import Annotated
 
 import typer
 import yaml
@@ -10,6 +10,8 @@ from rich.console import Console
 from rich.text import Text
 
 from gtm.api.client import ApiClient
+from gtm.api.decoding import decode
+from gtm.api.schemas.publications import PublicationView
 from gtm.cli.commands.dns.fetch import fetch_fleet
 from gtm.cli.output import (
     EXIT_FAILED,
@@ -24,10 +26,10 @@ from gtm.cli.output import (
 )
 from gtm.dns.publish.desired import PublicationInputs
 from gtm.dns.publish.external_dns import endpoint_objects
+from gtm.dns.publish.report import Line, Proposal
 from gtm.model.document import DnsEndpointPart, DnsPublicationSpec
 from gtm.model.errors import ConfigError
 
-PublicationJson = dict[str, Any]
 _ALERT_STATES = ("failing", "held", "refused")
 
 
@@ -67,19 +69,23 @@ async def publish(
     async with access.connect() as client:
         if dry_run or once:
             body = {"dry_run": dry_run, "force": force, "reason": reason}
-            proposal = await client.post(f"publications/{name}", body)
+            response = await client.post(f"publications/{name}", body)
         else:
-            rows: list[PublicationJson] = [
-                row for row in await client.get("publications") if name in ("", row["name"])
+            response = [
+                row
+                for row in await client.get("publications")
+                if name in ("", decode(PublicationView, row).name)
             ]
     if dry_run or once:
-        show(proposal, output, lambda console: _print_proposal(proposal, console))
-        needs_attention = proposal["held"] or (dry_run and proposal["changes"])
+        proposal = decode(Proposal, response)
+        show(response, output, lambda console: _print_proposal(proposal, console))
+        needs_attention = bool(proposal.held or (dry_run and proposal.changes))
     else:
+        rows = decode(list[PublicationView], response)
         if name and not rows:
             raise ConfigError([f"{name}: there is no such DnsPublication; see `gtm get DnsPublication`"])
-        show(rows, output, lambda console: _print_publications(rows, console))
-        needs_attention = any(row["state"] in _ALERT_STATES for row in rows)
+        show(response, output, lambda console: _print_publications(rows, console))
+        needs_attention = any(row.state in _ALERT_STATES for row in rows)
     if needs_attention:
         raise typer.Exit(EXIT_FAILED)
 
@@ -133,56 +139,54 @@ def _check_publish_flags(
         raise ConfigError(errors)
 
 
-def _print_publications(rows: list[PublicationJson], console: Console) -> None:
+def _print_publications(rows: list[PublicationView], console: Console) -> None:
     table = make_table(
         "publication", "zone", "target", "owner", "state", "manager", "names", "pending", "foreign"
     )
     warnings: list[tuple[Text, str]] = []
     for row in rows:
-        proposal = row["proposal"]
-        has_status = row["age_s"] is not None
+        proposal = row.proposal
+        has_status = row.age_s is not None
         counts = [str(count) if has_status else "-" for count in (
-            _count_owned_names(proposal), len(proposal["held"]), len(proposal["foreign"])
+            _count_owned_names(proposal), len(proposal.held), len(proposal.foreign)
         )]  # fmt: skip
-        table.add_row(
-            row["name"], row["zone"], row["target"], row["owner"], row["state"], row["leader"] or "-", *counts
-        )
-        lines = [row["fault"]] if row["fault"] else []
-        lines += [f"pending deletion: {_describe_deletion(change)}" for change in proposal["held"]]
-        lines += [*proposal["foreign"], *proposal["findings"]]
-        warnings += [(Text("!", style="yellow"), f"{row['name']}: {line}") for line in lines]
+        table.add_row(row.name, row.zone, row.target, row.owner, row.state, row.leader or "-", *counts)
+        lines = [row.fault] if row.fault else []
+        lines += [f"pending deletion: {_describe_deletion(change)}" for change in proposal.held]
+        lines += [*proposal.foreign, *proposal.findings]
+        warnings += [(Text("!", style="yellow"), f"{row.name}: {line}") for line in lines]
     console.print(table)
     if warnings:
         console.print(make_grid(*warnings))
 
 
-def _count_owned_names(dns_proposal: PublicationJson) -> int:
+def _count_owned_names(dns_proposal: Proposal) -> int:
     """Return how many names the publication owns after the changes."""
-    actions = [change["action"] for change in dns_proposal["changes"]]
-    return int(dns_proposal["owned"]) + actions.count("claim") - actions.count("withdraw")
+    actions = [change.action for change in dns_proposal.changes]
+    return dns_proposal.owned + actions.count("claim") - actions.count("withdraw")
 
 
-def _print_proposal(dns_proposal: PublicationJson, console: Console) -> None:
-    if dns_proposal["changes"]:
+def _print_proposal(dns_proposal: Proposal, console: Console) -> None:
+    if dns_proposal.changes:
         table = make_table("name", "action", "before", "after")
-        for change in dns_proposal["changes"]:
-            records = zip_longest(change["before"] or ["-"], change["after"] or ["-"], fillvalue="")
-            table.add_row(change["name"], change["action"], *next(records))
+        for change in dns_proposal.changes:
+            records = zip_longest(change.before or ["-"], change.after or ["-"], fillvalue="")
+            table.add_row(change.name, change.action, *next(records))
             for before, after in records:
                 table.add_row("", "", before, after)
         console.print(table)
     else:
-        console.print("the records are up to date" if not dns_proposal["held"] else "nothing else changes")
-    warnings = [f"pending deletion: {_describe_deletion(change)}" for change in dns_proposal["held"]]
-    warnings += [*dns_proposal["foreign"], *dns_proposal["findings"]]
-    if dns_proposal.get("propagating"):
+        console.print("the records are up to date" if not dns_proposal.held else "nothing else changes")
+    warnings = [f"pending deletion: {_describe_deletion(change)}" for change in dns_proposal.held]
+    warnings += [*dns_proposal.foreign, *dns_proposal.findings]
+    if dns_proposal.propagating:
         warnings.append("the provider is still propagating the last change")
     if warnings:
         console.print(make_grid(*((Text("!", style="yellow"), line) for line in warnings)))
-    if dns_proposal["changes"]:
-        outcome = "changed" if dns_proposal["written"] else "would be changed"
-        console.print(f"{len(dns_proposal['changes'])} names {outcome}")
+    if dns_proposal.changes:
+        outcome = "changed" if dns_proposal.written else "would be changed"
+        console.print(f"{len(dns_proposal.changes)} names {outcome}")
 
 
-def _describe_deletion(held_record_change: PublicationJson) -> str:
-    return f"{held_record_change['name']} would lose {', '.join(held_record_change['before'])}"
+def _describe_deletion(held_record_change: Line) -> str:
+    return f"{held_record_change.name} would lose {', '.join(held_record_change.before)}"

@@ -12,6 +12,8 @@ import typer
 from rich.console import Console
 
 from gtm.api.client import ApiClient, ApiUnreachable
+from gtm.api.decoding import decode
+from gtm.api.schemas.responses import ClientLocation
 from gtm.cli.output import (
     EXIT_FAILED,
     EXIT_UNREACHABLE,
@@ -29,11 +31,12 @@ from gtm.cli.output import (
     split_addresses,
 )
 from gtm.dns.geo.ranges import IPAddress
-from gtm.dns.geo.record_layouts import place_from_api
+from gtm.dns.geo.record_layouts import GeoIpCodes
 from gtm.dns.protocol.name import InvalidNameError, name_from_text
 from gtm.dns.rdata.parser import RdataError
 from gtm.dns.tools.client import DnsReply, QueryFailed, Subnet
 from gtm.dns.tools.client import query as ask
+from gtm.model.client_answer import ClientAnswer
 from gtm.model.errors import ConfigError, GtmError
 from gtm.settings.address import DialAddress
 lazy from gtm.cli.commands.dns.fetch import fetch_fleet
@@ -221,14 +224,15 @@ async def _as_served(manager: ApiClient, answer_trace: QueryTrace, client: IPAdd
     """Correct the locality and the TTL while DNS uses an earlier GeoIP table than the file, or none."""
     if answer_trace.service is None:
         return answer_trace
-    served = await manager.get(f"services/{answer_trace.service}/answer", address=str(client))
-    if not served["is_served"]:
+    response = await manager.get(f"services/{answer_trace.service}/answer", address=str(client))
+    served = decode(ClientAnswer, response)
+    if not served.is_served:
         return answer_trace
-    locality, rule = served["source"].removeprefix("clients:"), served["rule"]
+    locality, rule = served.source.removeprefix("clients:"), served.rule
     if locality != answer_trace.locality:
         steps = (f"{client} is in client locality {locality}: {rule}", *answer_trace.steps[1:])
         answer_trace = replace(answer_trace, locality=locality, rule=rule, steps=steps, shares=())
-    ttl_s = max((answer["ttl_s"] or 0 for answer in served["answers"]), default=0)
+    ttl_s = max((answer.ttl_s or 0 for answer in served.answers), default=0)
     if 0 < ttl_s < (answer_trace.ttl_s or 0):
         reason = f"below the planned {answer_trace.ttl_s} s, as while a GeoIP file has not been read"
         answer_trace = replace(answer_trace, ttl_s=ttl_s, ttl_reason=reason)
@@ -238,12 +242,14 @@ async def _as_served(manager: ApiClient, answer_trace: QueryTrace, client: IPAdd
 async def _fetch_fleet_for_client(manager: ApiClient, client_address: IPAddress) -> tuple[FleetDns, str]:
     """Return the fleet's DNS data with the client's GeoIP location, and the error if that is unavailable."""
     try:
-        location = await manager.get("client-location", address=str(client_address))
+        location = decode(ClientLocation, await manager.get("client-location", address=str(client_address)))
     except ApiUnreachable:
         raise
     except GtmError as error:
         return await fetch_fleet(manager), str(error)
-    place = place_from_api(location)
+    place = GeoIpCodes(
+        location.continent, location.country, location.subdivisions, location.area, location.sub_area
+    )
     return await fetch_fleet(manager, client_location=place), ""
 
 

@@ -8,11 +8,12 @@ import typer
 from rich.console import Console
 from rich.text import Text
 
+from gtm.api.decoding import decode
 from gtm.cli.output import EXIT_REFUSED, ApiAccess, Output, OutputOption, api_command, show
 from gtm.cli.prompt import ask_yes_or_no
 from gtm.cli.terminal import TextConsole
-from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
+from gtm.model.revocation_plan import RevocationPlan
 from gtm.model.syntax.humanize import join_names
 
 _LISTED_SERVICES = 30
@@ -44,24 +45,25 @@ async def revoke(
         raise ConfigError(["--reason: is required, for the audit log"])
     body = {"subject": subject, "reason": reason}
     async with access.connect() as client:
-        plan = await client.post("revocations", {**body, "dry_run": True})
+        response = await client.post("revocations", {**body, "dry_run": True})
+        plan = decode(RevocationPlan, response)
         if dry_run:
-            show(plan, output, lambda console: _print_plan(plan, console))
+            show(response, output, lambda console: _print_plan(plan, console))
             return
         _print_plan(plan, TextConsole(stderr=output is not Output.TABLE))
         if not (yes or sys.stdin.isatty()):
             raise ConfigError(["nothing was closed; pass --yes to confirm without a terminal"])
         if not (yes or ask_yes_or_no("Close these connections?")):
             raise typer.Exit(EXIT_REFUSED)
-        plan = await client.post("revocations", body)
+        response = await client.post("revocations", body)
     done = "revoked: they close within Envoy's drain time (--drain-time-s)"
-    show(plan, output, lambda console: console.print(done))
+    show(response, output, lambda console: console.print(done))
 
 
-def _print_plan(plan: Row, console: Console) -> None:
-    console.print(Text(f"This closes {plan['closes']}."))
-    for label, services in (("TCP sessions", plan["tcp_services"]), ("HTTP streams", plan["http_services"])):
+def _print_plan(plan: RevocationPlan, console: Console) -> None:
+    console.print(Text(f"This closes {plan.closes}."))
+    for label, services in (("TCP sessions", plan.tcp_services), ("HTTP streams", plan.http_services)):
         if services:
             console.print(Text(f"  {label} of {join_names(services, _LISTED_SERVICES)}"))
-    for warning in plan["warnings"]:
+    for warning in plan.warnings:
         console.print(Text(f"warning: {warning}", style="yellow"))

@@ -6,10 +6,14 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Annotated
 
+import msgspec
 import typer
 from rich.console import Console
 
 from gtm.api.client import ApiClient, ApiUnreachable
+from gtm.api.decoding import decode
+from gtm.api.schemas.fleet import TrustRow
+from gtm.api.schemas.responses import TrustBundle
 from gtm.cli.lazy_commands import FileListCommand
 from gtm.cli.manifests import FILE_OPTION, read_manifests
 from gtm.cli.output import (
@@ -38,6 +42,17 @@ lazy from gtm.policy.load import load_documents
 
 app = typer.Typer(no_args_is_help=True)
 Row = dict[str, object]
+"""A `TrustRow` or a `_FailedFetch`, as `-o json` prints it."""
+
+
+class _FailedFetch(msgspec.Struct):
+    """The row of a Federation whose fetch failed, and that has no earlier row."""
+
+    trust_domain: str
+    federation: str
+    source: str
+    state: str
+    alarm: str
 
 
 @app.command("show")
@@ -73,7 +88,8 @@ async def refresh(
     Example: gtm federation refresh partner
     """
     async with api_client(api, identity, token_file) as client:
-        known = [row["federation"] for row in await client.get("federations") if row["federation"]]
+        bundles = decode(list[TrustRow], await client.get("federations"))
+        known = [each.federation for each in bundles if each.federation]
         unknown = [name for name in names or () if name not in known]
         if unknown:
             raise ConfigError(
@@ -92,7 +108,8 @@ async def _refresh_federation(client: ApiClient, name: str) -> Row:
     except GtmError as error:
         rows = await client.get("federations")
         previous_row = next(
-            (row for row in rows if row["federation"] == name), {"trust_domain": "", "source": ""}
+            (row for row in rows if decode(TrustRow, row).federation == name),
+            {"trust_domain": "", "source": ""},
         )
         return {**previous_row, "federation": name, "state": "failed", "alarm": f"Federation {name}: {error}"}
     return row
@@ -114,7 +131,7 @@ async def bundle(
     Example: gtm federation bundle eu.acme.example > eu.json
     """
     async with api_client(api, identity, token_file) as client:
-        text = (await client.get(f"bundles/{trust_domain}"))["bundle"]
+        text = decode(TrustBundle, await client.get(f"bundles/{trust_domain}")).bundle
     emit(parse_bundle(text, trust_domain).pem().decode() if pem else text)
 
 
@@ -198,31 +215,35 @@ def _endpoint_trust_bundle(
 
 
 def _report_bundles(rows: list[Row], output: Output) -> None:
-    show(rows, output, lambda console: _print_bundles(rows, console))
-    if any(row["alarm"] for row in rows):
+    bundles = [decode(TrustRow, row) if "authorities" in row else decode(_FailedFetch, row) for row in rows]
+    show(rows, output, lambda console: _print_bundles(bundles, console))
+    if any(each.alarm for each in bundles):
         raise typer.Exit(EXIT_FAILED)
 
 
-def _print_bundles(rows: list[Row], console: Console) -> None:
+def _print_bundles(rows: list[TrustRow | _FailedFetch], console: Console) -> None:
     table = make_table("trust domain", "federation", "state", "age", "CAs", "expires", "source")
     for row in rows:
-        age_s = row.get("age_s")
-        table.add_row(
-            str(row["trust_domain"]),
-            str(row["federation"] or "(local)"),
-            "unchecked" if row["state"] == "good" and row.get("unchecked_clusters") else str(row["state"]),
-            "-" if age_s is None else f"{age_s:.0f} s",
-            str(row.get("authorities", "-")),
-            str(row.get("last_end") or "-")[:16].replace("T", " "),
-            str(row["source"] or "-"),
-        )
+        table.add_row(row.trust_domain, row.federation or "(local)", *_status_cells(row), row.source or "-")
     console.print(table)
     for row in rows:
-        if row["alarm"]:
-            console.print(row["alarm"])
-        if isinstance(clusters := row.get("unchecked_clusters"), list) and clusters:
+        if row.alarm:
+            console.print(row.alarm)
+        if isinstance(row, TrustRow) and (clusters := row.unchecked_clusters):
             console.print(
-                f"Federation {row['federation']}: gateways in {', '.join(clusters)} do not count failed TLS "
+                f"Federation {row.federation}: gateways in {', '.join(clusters)} do not count failed TLS "
                 "handshakes, so the partner's calls could fail unnoticed. They start counting at their next "
                 "restart, with a current agent and Envoy 1.37 or later."
             )
+
+
+def _status_cells(row: TrustRow | _FailedFetch) -> tuple[str, str, str, str]:
+    """Return the state, the age, the number of CAs and the expiry."""
+    if isinstance(row, _FailedFetch):
+        return row.state, "-", "-", "-"
+    return (
+        "unchecked" if row.state == "good" and row.unchecked_clusters else row.state,
+        "-" if row.age_s is None else f"{row.age_s:.0f} s",
+        str(row.authorities),
+        (row.last_end or "-")[:16].replace("T", " "),
+    )

@@ -6,6 +6,8 @@ from contextlib import suppress
 from pathlib import Path
 
 from gtm.api.client import ApiClient
+from gtm.api.decoding import decode
+from gtm.api.schemas.responses import MismatchedAccess
 from gtm.cli.output import ApiAccess, etcd_endpoints_from_environment, print_stderr, resolve_identity_dir
 from gtm.model.agent_access import AccessState
 from gtm.model.errors import GtmError
@@ -36,18 +38,16 @@ async def update_agent_access(
         return
     try:
         async with access.connect() as client:
-            mismatched = await client.get_current("agent-access")
+            mismatched = decode(MismatchedAccess, await client.get_current("agent-access"))
     except GtmError as error:
         print_stderr(f"warning: the agents' access to etcd was not checked ({error}); see `gtm status`")
         return
-    assert isinstance(mismatched, dict)
-    endpoints = mismatched["etcd_endpoints"]
+    endpoints = mismatched.etcd_endpoints
     if endpoints:
         with suppress(GtmError):
             endpoints = [*etcd_endpoints_from_environment(), *endpoints]
     identity = None if access.token_file else resolve_identity_dir(access.identity)
-    for cluster, value in mismatched["clusters"].items():
-        state = AccessState(value)
+    for cluster, state in mismatched.clusters.items():
         if cluster not in (deleted if state is AccessState.GRANTED else added):
             continue
         if not (identity and await _update_user(identity, endpoints, cluster, state)):

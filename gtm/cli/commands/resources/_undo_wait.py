@@ -12,7 +12,7 @@ from rich.console import Console
 
 from gtm.api.client import ApiClient, ApiThrottled, ApiUnreachable
 from gtm.api.decoding import decode
-from gtm.api.schemas.responses import ChangeRow
+from gtm.api.schemas.responses import ChangeRow, Deleted, Written
 from gtm.cli.output import ApiAccess, Output, emit, fail, print_stderr, show, show_line
 from gtm.cli.watch import Row
 from gtm.model.errors import StoreUnavailable
@@ -44,24 +44,27 @@ _WAIT_S = STALE_AFTER_S + RECOVERY_WINDOW_S + 30.0
 
 
 async def show_change(
-    access: ApiAccess, response: Row, output: Output, print_table: Callable[[Console], None]
+    access: ApiAccess,
+    response: Row,
+    result: Written | Deleted,
+    output: Output,
+    print_table: Callable[[Console], None],
 ) -> None:
-    """Print the response. For a watched change, also wait for the verdict and exit with its code."""
-    is_watched = "undo_request" in response
-    if output is Output.TABLE or not is_watched:
+    """Print `response`, which decodes to `result`. For a watched change, wait and exit by the verdict."""
+    if output is Output.TABLE or not result.undo_request:
         show(response, output, print_table)
-    for warning in response.get("undo_warnings", ()):
+    for warning in result.undo_warnings or ():
         print_stderr(f"warning: {warning}")
-    if is_watched:
-        await _report_verdict(access, response, output)
-    elif output is Output.TABLE and response.get("undo_accepted"):
+    if result.undo_request:
+        await _report_verdict(access, response, result.undo_request, output)
+    elif output is Output.TABLE and result.undo_accepted:
         emit("--undo-if-broken is accepted for this change\n")
 
 
-async def _report_verdict(access: ApiAccess, response: Row, output: Output) -> None:
+async def _report_verdict(access: ApiAccess, response: Row, request_id: str, output: Output) -> None:
     """JSON and YAML output is one document, so it includes the response."""
     async with access.connect() as client:
-        change = await _wait(client, response["undo_request"])
+        change = await _wait(client, request_id)
     if output is not Output.TABLE:
         show_line({**response, "verdict": change}, output, "")
     if change is None or change.undo_state not in _OUTCOMES:

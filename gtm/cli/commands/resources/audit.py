@@ -13,7 +13,7 @@ from rich.console import Console
 from gtm.api.bulk import MAX_BACKUP_BYTES
 from gtm.api.client import ApiClient
 from gtm.api.decoding import decode
-from gtm.api.schemas.responses import AuditRow
+from gtm.api.schemas.responses import AuditRow, Written
 from gtm.cli.commands.resources._agent_access import cluster_names, update_agent_access
 from gtm.cli.commands.resources.documents import (
     APPLY_TIMEOUT_S,
@@ -99,18 +99,19 @@ async def rollback(
         known_findings = await existing_findings(client, output, APPLY_TIMEOUT_S)
         with explain_lost_response("`gtm audit`", dry_run=dry_run):
             response = await client.post("rollback", body, within_s=APPLY_TIMEOUT_S)
+    result = decode(Written, response)
     show(
         response,
         output,
-        lambda console: _print_restored_changes(response, known_findings, console, dry_run=dry_run),
+        lambda console: _print_restored_changes(result, known_findings, console, dry_run=dry_run),
     )
-    await _update_agent_access(access, response)
-    if dry_run and response["refused"]:
+    await _update_agent_access(access, result)
+    if dry_run and result.refused:
         raise typer.Exit(EXIT_REFUSED)
 
 
-async def _update_agent_access(access: ApiAccess, response: Row) -> None:
-    changes = response["changes"] if response["written"] else ()
+async def _update_agent_access(access: ApiAccess, result: Written) -> None:
+    changes = result.changes if result.written else ()
     await update_agent_access(access, cluster_names(changes, "removed "), cluster_names(changes, "added "))
 
 
@@ -154,14 +155,14 @@ def _summarize_names(names: list[str]) -> str:
 
 
 def _print_restored_changes(
-    response: Row, preexisting_findings: set[str], console: Console, *, dry_run: bool
+    result: Written, preexisting_findings: set[str], console: Console, *, dry_run: bool
 ) -> None:
-    if response.get("undone_by") and not response["changes"]:
-        console.print(f"already undone by record {response['undone_by']}; nothing to change")
+    if result.undone_by and not result.changes:
+        console.print(f"already undone by record {result.undone_by}; nothing to change")
         return
-    changed = set(response["changed"])
-    show_applied_changes(response, preexisting_findings, changed, "restored", console, dry_run=dry_run)
-    for warning in response.get("warnings", ()):
+    changed = set(result.changed)
+    show_applied_changes(result, preexisting_findings, changed, "restored", console, dry_run=dry_run)
+    for warning in result.warnings or ():
         console.print(f"warning: {warning}", style="yellow")
 
 
@@ -234,11 +235,12 @@ async def restore(
         known_findings = await existing_findings(client, output, RESTORE_TIMEOUT_S)
         with explain_lost_response("`gtm audit`", dry_run=not yes):
             response = await client.post("restore", body, within_s=RESTORE_TIMEOUT_S)
+    result = decode(Written, response)
     show(
         response,
         output,
-        lambda console: _print_restored_changes(response, known_findings, console, dry_run=not yes),
+        lambda console: _print_restored_changes(result, known_findings, console, dry_run=not yes),
     )
-    await _update_agent_access(access, response)
-    if not yes and response["changes"]:
+    await _update_agent_access(access, result)
+    if not yes and result.changes:
         raise typer.Exit(EXIT_FAILED)

@@ -7,6 +7,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Annotated
 
+import msgspec
 import typer
 from rich.console import Console
 from rich.progress import BarColumn, Progress, TaskProgressColumn, TextColumn, TimeElapsedColumn
@@ -15,6 +16,7 @@ from rich.text import Text
 from gtm.api.bulk import PERCENT, raise_late_error
 from gtm.api.client import REQUEST_TIMEOUT_S, ApiClient, ApiUnreachable, ResponseLost
 from gtm.api.decoding import decode
+from gtm.api.schemas.responses import Confirmed, Deleted, FindingSubject, Written
 from gtm.cli.commands.resources._agent_access import cluster_names, existing_clusters, update_agent_access
 from gtm.cli.commands.resources._undo_wait import (
     IntendedOption,
@@ -62,9 +64,8 @@ _DIFF_STYLES = {"-": "red", "+": "green"}
 _NOT_FORCEABLE = (
     "edit that file instead",
     "`gtm up` is its own only witness",
-    "cannot be undone automatically",
 )
-"""The endings of the rejections that --force does not override."""
+"""The endings of the rejections that --force does not override, and that no field of a response marks."""
 _LOADED = "loaded"
 """The verb for a reload of `gtm up`, which cannot be forced."""
 _SHOWN_FIELDS = 5
@@ -128,10 +129,10 @@ async def apply(
     gtm apply -f - < all.yaml
     """
     intent = {"undo_if_broken": undo_if_broken, "intended": intended}
-    response = await _send_manifests(
+    result = await _send_manifests(
         access, file, namespace, output, dry_run=dry_run, reason=reason, force=force, intent=intent
     )
-    if dry_run and response["refused"]:
+    if dry_run and result.refused:
         raise typer.Exit(EXIT_REFUSED)
 
 
@@ -159,14 +160,14 @@ async def diff(
 
     gtm diff -f next.yaml --whole-file
     """
-    response = await _send_manifests(access, file, namespace, output, dry_run=True, whole_file=whole_file)
-    if output is Output.TABLE and (count := response.get("only_in_file")):
+    result = await _send_manifests(access, file, namespace, output, dry_run=True, whole_file=whole_file)
+    if output is Output.TABLE and (count := result.only_in_file):
         Console().print(
             f"The file of `gtm up` has {count} more resource{'s' * (count != 1)}. "
             "To see what replacing that file would delete, add --whole-file",
             highlight=False,
         )
-    if response["changes"]:
+    if result.changes:
         raise typer.Exit(EXIT_FAILED)
 
 
@@ -181,7 +182,7 @@ async def _send_manifests(
     force: bool = False,
     whole_file: bool = False,
     intent: Row | None = None,
-) -> Row:
+) -> Written:
     files, texts = read_manifests(paths, default_namespace)
     text = SEPARATOR.join(texts)
     if len(text.encode(errors="replace")) > MAX_BYTES:
@@ -203,17 +204,19 @@ async def _send_manifests(
                 response = await client.post("documents", body, within_s=timeout_s)
 
     verb = _LOADED if whole_file else "written"
+    result = decode(Written, response)
     await show_change(
         access,
         response,
+        result,
         output,
-        lambda console: show_applied_changes(response, known_findings, keys, verb, console, dry_run=dry_run),
+        lambda console: show_applied_changes(result, known_findings, keys, verb, console, dry_run=dry_run),
     )
-    return response
+    return result
 
 
 def show_applied_changes(
-    response: Row,
+    result: Written,
     preexisting_findings: set[str],
     changed_resource_keys: set[str],
     past_tense_verb: str,
@@ -222,22 +225,19 @@ def show_applied_changes(
     dry_run: bool,
 ) -> None:
     if dry_run:
-        for line in response.get("diff") or response["changes"]:  # a restore has no `diff`
+        for line in result.diff or result.changes:  # a restore has no `diff`
             console.print(line, style=_DIFF_STYLES.get(line[0]))
     else:
-        for change in response["changes"]:
+        for change in result.changes:
             console.print(shorten_change(change))
-    subjects = response.get("finding_subjects", ())
     show_related_findings(
-        response["findings"], preexisting_findings, changed_resource_keys, console, subjects
+        result.findings, preexisting_findings, changed_resource_keys, console, result.finding_subjects
     )
     if dry_run:
-        show_failed_checks(response["refused"], console)
-        console.print(describe_dry_run(response, past_tense_verb))
+        show_failed_checks(result.refused, console)
+        console.print(describe_dry_run(result, past_tense_verb))
     else:
-        console.print(
-            f"{len(response['written'])} {past_tense_verb}" if response["written"] else "nothing to change"
-        )
+        console.print(f"{len(result.written)} {past_tense_verb}" if result.written else "nothing to change")
 
 
 @contextmanager
@@ -293,11 +293,11 @@ async def existing_findings(client: ApiClient, output: Output, timeout_s: float)
         return set()
     try:
         response = await client.post("documents", {"text": _NO_CHANGE, "dry_run": True}, within_s=timeout_s)
+        return set(decode(Written, response).findings)
     except ApiUnreachable:
         raise
     except GtmError:
         return set()  # the change itself decides the exit code; all of its findings are shown
-    return set(response["findings"])
 
 
 def show_related_findings(
@@ -305,7 +305,7 @@ def show_related_findings(
     preexisting_findings: Collection[str],
     changed_resource_keys: Collection[str],
     console: Console,
-    subjects: Sequence[Row] = (),
+    subjects: Sequence[FindingSubject] = (),
 ) -> None:
     """Print errors, new findings and findings about the resources in `changed_resource_keys`.
 
@@ -313,7 +313,7 @@ def show_related_findings(
     """
     shown = [
         finding
-        for finding, severity, resource in with_subjects(findings, subjects)
+        for finding, severity, resource in with_subjects(findings, msgspec.to_builtins(subjects))
         if finding not in preexisting_findings
         or severity == Severity.ERROR
         or resource in changed_resource_keys
@@ -339,12 +339,14 @@ def show_findings(findings: Sequence[str], console: Console) -> None:
         console.print(make_grid(*((Text(finding, style="yellow"),) for finding in findings)))
 
 
-def describe_dry_run(response: Row, past_tense_verb: str) -> str:
-    if any(past_tense_verb == _LOADED or refusal.endswith(_NOT_FORCEABLE) for refusal in response["refused"]):
+def describe_dry_run(result: Written | Deleted, past_tense_verb: str) -> str:
+    if result.undo_accepted is False or any(
+        past_tense_verb == _LOADED or refusal.endswith(_NOT_FORCEABLE) for refusal in result.refused or ()
+    ):
         return f"would not be {past_tense_verb}"
-    if response["refused"]:
+    if result.refused:
         return f"would not be {past_tense_verb} without --force"
-    return f"would be {past_tense_verb}" if response["changes"] else "nothing would change"
+    return f"would be {past_tense_verb}" if result.changes else "nothing would change"
 
 
 @break_glass_command
@@ -482,25 +484,26 @@ async def delete(
         body |= {"undo_if_broken": undo_if_broken, "intended": intended}
         with explain_lost_response("`gtm get`", dry_run=dry_run):
             response = await client.delete("documents", body)
+    result = decode(Deleted, response)
 
     def print_table(console: Console) -> None:
         if dry_run:
-            for change in response["changes"]:
+            for change in result.changes or ():
                 console.print(change)
         # Scripts read the standard output of a real deletion, so the preview's warnings stay out of it.
-        breaks = () if dry_run else response.get("breaks", ())
+        breaks = () if dry_run else result.breaks or ()
         for warning in breaks:
             print_stderr(warning)
-        show_findings([each for each in response.get("findings", ()) if each not in breaks], console)
+        show_findings([each for each in result.findings or () if each not in breaks], console)
         if dry_run:
-            show_failed_checks(response["refused"], console)
-            console.print(describe_dry_run(response, "deleted"))
+            show_failed_checks(result.refused or (), console)
+            console.print(describe_dry_run(result, "deleted"))
         else:
-            console.print(f"deleted: {', '.join(response['deleted'])}")
+            console.print(f"deleted: {', '.join(result.deleted)}")
 
-    await show_change(access, response, output, print_table)
-    await update_agent_access(access, cluster_names(response["deleted"]))
-    if dry_run and response["refused"]:
+    await show_change(access, response, result, output, print_table)
+    await update_agent_access(access, cluster_names(result.deleted))
+    if dry_run and result.refused:
         raise typer.Exit(EXIT_REFUSED)
 
 
@@ -517,5 +520,5 @@ async def confirm(
     async with access.connect() as client:
         clusters = await existing_clusters(client)
         response = await client.post("confirm", {"reason": reason})
-    show_line(response, output, f"{response['confirmed']} deletions accepted")
+    show_line(response, output, f"{decode(Confirmed, response).confirmed} deletions accepted")
     await update_agent_access(access, clusters)

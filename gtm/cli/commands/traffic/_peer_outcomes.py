@@ -1,23 +1,22 @@
 # SPDX-License-Identifier: Apache-2.0
 """Reports what the peers of a `gtm up` node did with a change."""
 
-from collections.abc import Mapping
+from collections.abc import Sequence
 
-import msgspec
+from msgspec import UnsetType
 
 from gtm.model.errors import GtmError
 from gtm.model.forwarded_changes import PeerOutcome
 
+Peers = Sequence[PeerOutcome] | UnsetType
+"""The `peers` field of a response."""
 
-def _outcomes(response: Mapping[str, object]) -> list[PeerOutcome]:
-    return msgspec.convert(response.get("peers", []), list[PeerOutcome])
 
-
-def describe_peers(response: Mapping[str, object]) -> list[str]:
+def describe_peers(peers: Peers) -> list[str]:
     """Return the lines for the peers that made the change."""
     return [
         f"peer {outcome.peer}: {text}"
-        for outcome in _outcomes(response)
+        for outcome in peers or ()
         if not outcome.error
         for text in (
             *(outcome.changes or ["nothing to change"]),
@@ -26,13 +25,13 @@ def describe_peers(response: Mapping[str, object]) -> list[str]:
     ]
 
 
-def missed_peers(response: Mapping[str, object]) -> list[str]:
-    return [f"peer {outcome.peer} {outcome.error}" for outcome in _outcomes(response) if outcome.error]
+def missed_peers(peers: Peers) -> list[str]:
+    return [f"peer {outcome.peer} {outcome.error}" for outcome in peers or () if outcome.error]
 
 
-def require_every_peer(response: Mapping[str, object], *, is_dry_run: bool = False) -> None:
+def require_every_peer(peers: Peers, *, is_dry_run: bool = False) -> None:
     """Raise GtmError if a peer may not have made the change."""
-    if missed := missed_peers(response):
+    if missed := missed_peers(peers):
         advice = (
             "The change is in effect on this node. Nothing is queued, so run the command again for the peer."
         )

@@ -8,23 +8,26 @@ idle for a while.
 
 import asyncio
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import Any
 from urllib.parse import quote
 
 import msgspec
 
 from gtm.api.client import ApiClient
+from gtm.api.decoding import decode
 from gtm.api.publication_wait import wait_until_published
 from gtm.cli.output import emit, invalid_value, print_stderr
 from gtm.model.errors import GtmError
 from gtm.model.name_servers import NameServerCheck
 from gtm.model.plan import HostResolutionState, Liveness, ServicePlan
+from gtm.model.report import SideTraffic
 from gtm.model.syntax.target_address import address_in_target_key, canonical_ip_or_host_name
+from gtm.model.view_rows import ClusterRow, GatewayRow, ServiceRow
 from gtm.routing.answered_addresses import answered_targets, clusters_with_kept_addresses
 
 _Row = dict[str, Any]
-"""A row of an API response."""
+"""A row of `GET checks`."""
 _POLL_S = 0.2
 _SETTLE_S = 5.0
 """How long a gateway may be PENDING. Weights apply at once, but other changes can wait for a minute."""
@@ -46,62 +49,67 @@ _CLIENT_SOURCE_PREFIX = "clients:"
 _CALLERS_BY_LISTENER = {"public": "clients", "ingress": "other clusters"}
 
 
-def describe_remaining_traffic(drained_cluster_gateways: list[_Row]) -> str:
+def _total(reports: Iterable[SideTraffic | None]) -> SideTraffic:
+    present = [report for report in reports if report is not None]
+    return SideTraffic(
+        connections=sum(report.connections for report in present),
+        streams=sum(report.streams for report in present),
+        requests_per_second=sum(report.requests_per_second for report in present),
+    )
+
+
+def _describe_connections(traffic: SideTraffic) -> str:
+    return f"{traffic.connections} open connection{'' if traffic.connections == 1 else 's'}"
+
+
+def describe_remaining_traffic(drained_cluster_gateways: list[GatewayRow]) -> str:
     """Describe the traffic that these gateways still receive, by listener, or return '' if there is none.
 
     Idle connections alone do not count, because witnesses keep some open.
     """
     descriptions = []
     for listener, callers in _CALLERS_BY_LISTENER.items():
-        reports = [row["remaining"].get(listener, {}) for row in drained_cluster_gateways]
-        streams, rate, connections = (
-            sum(report.get(name, 0) for report in reports)
-            for name in ("streams", "requests_per_second", "connections")
-        )
-        if streams or rate:
-            in_flight = f", {streams} in flight" if streams else ""
+        traffic = _total(row.remaining.get(listener) for row in drained_cluster_gateways)
+        if traffic.streams or traffic.requests_per_second:
+            in_flight = f", {traffic.streams} in flight" if traffic.streams else ""
             descriptions.append(
-                f"{callers} ({listener}): {rate:.1f} requests/s{in_flight}, {connections} open connection"
-                f"{'' if connections == 1 else 's'}"
+                f"{callers} ({listener}): {traffic.requests_per_second:.1f} requests/s{in_flight}, "
+                f"{_describe_connections(traffic)}"
             )
     return "; ".join(descriptions)
 
 
-def _describe_backend_traffic(gateways: list[_Row], service: str) -> str:
+def _describe_backend_traffic(gateways: list[GatewayRow], service: str) -> str:
     """Describe what these gateways send to their cluster's endpoints, or return '' if there is nothing."""
-    reports = [row.get("backend_traffic", {}).get(service, {}) for row in gateways]
-    connections, streams, rate = (
-        sum(report.get(name, 0) for report in reports)
-        for name in ("connections", "streams", "requests_per_second")
-    )
-    if not (connections or streams or rate):
+    traffic = _total(row.backend_traffic.get(service) for row in gateways)
+    if not (traffic.connections or traffic.streams or traffic.requests_per_second):
         return ""
     return (
-        f"{service or 'traffic'} at its endpoints: {rate:.1f} requests/s, {streams} in flight, "
-        f"{connections} open connection{'' if connections == 1 else 's'}"
+        f"{service or 'traffic'} at its endpoints: {traffic.requests_per_second:.1f} requests/s, "
+        f"{traffic.streams} in flight, {_describe_connections(traffic)}"
     )
 
 
-def _without_traffic_of(gateway: _Row, services: list[str]) -> _Row:
+def _without_traffic_of(gateway: GatewayRow, services: list[str]) -> GatewayRow:
     """Subtract these services from the total traffic at the cluster's endpoints."""
-    traffic = gateway.get("backend_traffic", {})
+    traffic = gateway.backend_traffic
     reports = [traffic[name] for name in services if name in traffic]
     if not reports or "" not in traffic:
         return gateway
-    rest = {
-        name: round(total - sum(report.get(name, 0) for report in reports), 2)
-        for name, total in traffic[""].items()
-    }
-    return gateway | {"backend_traffic": traffic | {"": rest}}
+    total, excluded = traffic[""], _total(reports)
+    rest = SideTraffic(
+        connections=total.connections - excluded.connections,
+        streams=total.streams - excluded.streams,
+        requests_per_second=round(total.requests_per_second - excluded.requests_per_second, 2),
+    )
+    return msgspec.structs.replace(gateway, backend_traffic=traffic | {"": rest})
 
 
-def unsynced_gateways(gateways: list[_Row], *, nacked_only: bool) -> list[str]:
+def unsynced_gateways(gateways: list[GatewayRow], *, nacked_only: bool) -> list[str]:
     """Return the connected gateways that are not synced, or only those that NACKed the weights."""
     if nacked_only:
-        gateways = [
-            row for row in gateways if any(nack["type"] in _WEIGHT_RESOURCE_TYPES for nack in row["nacks"])
-        ]
-    return [f"{row['gateway']} ({row['state']})" for row in gateways if row["state"] in ("NACK", "PENDING")]
+        gateways = [row for row in gateways if any(nack.type in _WEIGHT_RESOURCE_TYPES for nack in row.nacks)]
+    return [f"{row.gateway} ({row.state})" for row in gateways if row.state in ("NACK", "PENDING")]
 
 
 class ClusterDrainTracker:
@@ -128,7 +136,7 @@ class ClusterDrainTracker:
         self._started_at = self._clock()
         self._cached_until = self._longest_ttl_s = 0.0
         self._last_message = ""
-        self._unknown_gateways: list[_Row] = []
+        self._unknown_gateways: list[GatewayRow] = []
         self._unverifiable: set[str] = set()
         self._was_busy: dict[str, bool] = {}
         self._unresolved_services: list[str] = []
@@ -140,21 +148,20 @@ class ClusterDrainTracker:
     async def poll(self) -> int:
         """Return the cluster's largest share of any source, in percent, and note when answers expire."""
         polled_at = self._clock()
-        rows = [row for row in await self._client.get("services") if self._service in ("", row["service"])]
+        rows = decode(list[ServiceRow], await self._client.get("services"))
+        rows = [row for row in rows if self._service in ("", row.service)]
         if self._service:
-            self._hosts_by_service = {row["service"]: row["hosts"] for row in rows}
+            self._hosts_by_service = {row.service: row.hosts for row in rows}
         else:
-            self._bound_services = sorted(
-                {row["service"] for row in rows if row.get("bound_to") == self._cluster}
-            )
-            rows = [row for row in rows if row.get("bound_to") != self._cluster]
-        rows_with_share = [row for row in rows if row["targets"].get(self._cluster)]
-        ttls = [row["ttl_s"] for row in rows_with_share if row["source"].startswith(_CLIENT_SOURCE_PREFIX)]
-        unresolved = [row for row in rows if self._cluster in row.get("unresolved", ())]
-        self._unresolved_services = [row["service"] for row in unresolved]
-        ttls += [row["ttl_s"] for row in unresolved]
+            self._bound_services = sorted({row.service for row in rows if row.bound_to == self._cluster})
+            rows = [row for row in rows if row.bound_to != self._cluster]
+        rows_with_share = [row for row in rows if row.targets.get(self._cluster)]
+        ttls = [row.ttl_s for row in rows_with_share if row.source.startswith(_CLIENT_SOURCE_PREFIX)]
+        unresolved = [row for row in rows if self._cluster in row.unresolved]
+        self._unresolved_services = [row.service for row in unresolved]
+        ttls += [row.ttl_s for row in unresolved]
         self._note_answers(polled_at, max(ttls, default=0.0))
-        return max((row["targets"][self._cluster] for row in rows_with_share), default=0)
+        return max((row.targets[self._cluster] for row in rows_with_share), default=0)
 
     async def wait_until_drained(self) -> None:
         """Wait until the cluster has no share, DNS answers have expired, and the gateways are idle."""
@@ -168,17 +175,20 @@ class ClusterDrainTracker:
         await self._wait_until_answers_expire()
         settle_until = self._clock() + _SETTLE_S
         while unsynced := unsynced_gateways(
-            await self._client.get("gateways"), nacked_only=self._clock() > settle_until
+            await self._fetch_gateways(), nacked_only=self._clock() > settle_until
         ):
             self._print_progress(f"waiting for gateways: {', '.join(unsynced)}")
             await asyncio.sleep(_POLL_S)
         self._unknown_gateways = await self._wait_until_gateways_idle(sampled_at)
         for row in self._unknown_gateways:
-            cause = _UNREPORTED_CAUSES.get(row["state"], "upgrade its agent, and see `gtm xds bootstrap`")
-            print_stderr(f"warning: {row['gateway']}: remaining traffic is not reported; {cause}")
+            cause = _UNREPORTED_CAUSES.get(row.state, "upgrade its agent, and see `gtm xds bootstrap`")
+            print_stderr(f"warning: {row.gateway}: remaining traffic is not reported; {cause}")
         self._print_progress(
             "no share left, but connections may remain" if self._unknown_gateways else self._outcome()
         )
+
+    async def _fetch_gateways(self) -> list[GatewayRow]:
+        return decode(list[GatewayRow], await self._client.get("gateways"))
 
     def _outcome(self) -> str:
         if self._unverifiable:
@@ -200,7 +210,7 @@ class ClusterDrainTracker:
 
     async def _ask_name_servers(self) -> list[NameServerCheck]:
         path = f"overrides/{quote(self.override_id, safe='')}/name-servers"
-        return msgspec.convert(await self._client.get(path, _NAME_SERVER_TIMEOUT_S), list[NameServerCheck])
+        return decode(list[NameServerCheck], await self._client.get(path, _NAME_SERVER_TIMEOUT_S))
 
     async def _wait_for_name_servers(self) -> list[str]:
         """Wait until no other server answers with the drained site. Describe those that stay unknown."""
@@ -248,17 +258,15 @@ class ClusterDrainTracker:
         if unknown:
             raise GtmError("\n".join([*unknown, "The drain stays in effect on this node."]))
 
-    async def _wait_until_gateways_idle(self, not_before: float) -> list[_Row]:
+    async def _wait_until_gateways_idle(self, not_before: float) -> list[GatewayRow]:
         """Wait until the cluster's gateways are idle. Return those whose traffic stays unknown."""
         idle_since = reported_at = self._clock()
-        while gateways := [
-            row for row in await self._client.get("gateways") if row["cluster"] == self._cluster
-        ]:
+        while gateways := [row for row in await self._fetch_gateways() if row.cluster == self._cluster]:
             now = self._clock()
-            current = [row for row in gateways if row["state"] not in ("DISCONNECTED", "UNKNOWN")]
+            current = [row for row in gateways if row.state not in ("DISCONNECTED", "UNKNOWN")]
             unknown = [row for row in gateways if row not in current or not self._reports_traffic(row)]
             self._was_busy |= {
-                row["gateway"]: bool(self._describe_traffic([row])) for row in gateways if row not in unknown
+                row.gateway: bool(self._describe_traffic([row])) for row in gateways if row not in unknown
             }
             if not unknown:
                 reported_at = now
@@ -272,11 +280,11 @@ class ClusterDrainTracker:
             await asyncio.sleep(_POLL_S)
         return []
 
-    def _reports_traffic(self, gateway: _Row) -> bool:
-        has_listeners = bool(self._service or gateway["remaining"])
-        return has_listeners and self._service in gateway.get("backend_traffic", {})
+    def _reports_traffic(self, gateway: GatewayRow) -> bool:
+        has_listeners = bool(self._service or gateway.remaining)
+        return has_listeners and self._service in gateway.backend_traffic
 
-    def _describe_traffic(self, gateways: list[_Row]) -> str:
+    def _describe_traffic(self, gateways: list[GatewayRow]) -> str:
         unbound = [_without_traffic_of(row, self._bound_services) for row in gateways]
         # A listener's counters cannot tell a bound service's requests from the others.
         self._skipped_listeners = unbound != gateways
@@ -287,15 +295,16 @@ class ClusterDrainTracker:
 
     async def require_current_reports(self) -> None:
         """Raise GtmError if the cluster may still run, but the wait could not see its gateways."""
-        reasons = [row["why"] for row in self._unknown_gateways if row["state"] == "UNKNOWN"]
+        reasons = [row.why for row in self._unknown_gateways if row.state == "UNKNOWN"]
         reasons += [
-            f"{row['gateway']} had traffic when it stopped reporting"
+            f"{row.gateway} had traffic when it stopped reporting"
             for row in self._unknown_gateways
-            if self._was_busy.get(row["gateway"])
+            if self._was_busy.get(row.gateway)
         ]
         if not reasons:
             return
-        liveness = {row["name"]: row["liveness"] for row in await self._client.get("clusters")}
+        clusters = decode(list[ClusterRow], await self._client.get("clusters"))
+        liveness = {row.name: row.liveness for row in clusters}
         if liveness.get(self._cluster) != Liveness.LOST:
             raise GtmError(
                 f"{self._cluster} may still serve traffic, because {reasons[0]}; the drain stays in effect"

@@ -15,6 +15,7 @@ from gtm.cli.completion import complete_cluster, complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, break_glass_command, show
 from gtm.model.errors import ConfigError, GuardRefused
+from gtm.model.failback_result import FailbackResult
 from gtm.model.incident import Incident
 
 
@@ -62,19 +63,20 @@ async def failback(
             names += _services_of(incident, decode(Status, await client.get("status")).incidents)
         body = {"services": names, "cluster": cluster, "reason": reason, "force": force, "dry_run": dry_run}
         response = await client.post("failback", body)
+    result = decode(FailbackResult, response)
 
     def print_result(console: Console) -> None:
-        for service, clusters in response["returning"].items():
+        for service, clusters in result.returning.items():
             console.print(f"{service} {'would fail' if dry_run else 'fails'} back to {', '.join(clusters)}")
-        prefix = "this node: " if response.get("peers") else ""
-        for note in (*(prefix + text for text in response["notes"]), *describe_peers(response)):
+        prefix = "this node: " if result.peers else ""
+        for note in (*(prefix + text for text in result.notes), *describe_peers(result.peers)):
             console.print(note)
 
     show(response, output, print_result)
-    if response["refused"]:
-        rejections = [f"cannot fail back: {text}" for text in response["refused"]]
-        raise GuardRefused("\n".join([*rejections, *missed_peers(response)]))
-    require_every_peer(response, is_dry_run=dry_run)
+    if result.refused:
+        rejections = [f"cannot fail back: {text}" for text in result.refused]
+        raise GuardRefused("\n".join([*rejections, *missed_peers(result.peers)]))
+    require_every_peer(result.peers, is_dry_run=dry_run)
 
 
 def _services_of(incident_id: str, incidents: Sequence[Incident]) -> list[str]:

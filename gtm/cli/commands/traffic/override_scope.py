@@ -6,31 +6,15 @@ from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 
-import msgspec
-
 from gtm.api.client import ApiClient
+from gtm.api.decoding import decode
 from gtm.cli.names import resolve_service
 from gtm.cli.output import invalid_value, print_stderr
 from gtm.cli.prompt import ask_yes_or_no
 from gtm.model.errors import ConfigError, GtmError
-from gtm.model.override import Action, is_address_or_host_name
+from gtm.model.override import is_address_or_host_name
 from gtm.model.syntax.target_address import canonical_ip_or_host_name
-
-
-class ListedOverride(msgspec.Struct, frozen=True):
-    """A row of `GET overrides`."""
-
-    id: str
-    cluster: str
-    action: Action
-    owner: str
-    reason: str
-    service: str = ""
-    remaining_s: float | None = None
-
-    def __str__(self) -> str:
-        scope = self.service or "all services"
-        return f"{self.action} of {self.cluster} for {scope} (by {self.owner}: {self.reason!r})"
+from gtm.model.view_rows import OverrideRow
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +40,7 @@ class ScopeOptions:
 
 async def fetch_overrides(
     client: ApiClient, clusters_or_addresses: Iterable[str], *, must_be_current: bool = False
-) -> list[ListedOverride]:
+) -> list[OverrideRow]:
     """Return the overrides of these clusters or addresses."""
     with invalid_value("ADDRESS"):
         subjects = {
@@ -64,15 +48,20 @@ async def fetch_overrides(
             for name in clusters_or_addresses
         }
     read = client.get_current if must_be_current else client.get
-    overrides = msgspec.convert(await read("overrides"), list[ListedOverride])
+    overrides = decode(list[OverrideRow], await read("overrides"))
     return [override for override in overrides if override.cluster in subjects]
 
 
-def ids_in_scopes(cluster: str, overrides: Sequence[ListedOverride], scopes: Collection[str]) -> list[str]:
+def _describe(override: OverrideRow) -> str:
+    scope = override.service or "all services"
+    return f"{override.action} of {override.cluster} for {scope} (by {override.owner}: {override.reason!r})"
+
+
+def ids_in_scopes(cluster: str, overrides: Sequence[OverrideRow], scopes: Collection[str]) -> list[str]:
     """Return the IDs of the overrides with these scopes. Raises ConfigError if a scope has none."""
     if missing := sorted(set(scopes) - {override.service for override in overrides}):
         names = ", ".join(scope or "the whole cluster" for scope in missing)
-        others = [f"there is a {override}" for override in overrides]
+        others = [f"there is a {_describe(override)}" for override in overrides]
         raise ConfigError(
             [f"{cluster}: no such override is set for {names}; see `gtm override list`", *others]
         )
@@ -80,7 +69,7 @@ def ids_in_scopes(cluster: str, overrides: Sequence[ListedOverride], scopes: Col
 
 
 async def request_removal(
-    client: ApiClient, request: dict[str, object], overrides: Sequence[ListedOverride], scopes: Sequence[str]
+    client: ApiClient, request: dict[str, object], overrides: Sequence[OverrideRow], scopes: Sequence[str]
 ) -> dict[str, object]:
     """Remove those of `overrides` that have these scopes, or all of them. Return the response."""
     # With IDs, the request cannot end an override that was set while the operator read the question.
@@ -95,19 +84,22 @@ async def request_removal(
     return dict(await client.delete("overrides", {"ids": ids, **request}))
 
 
-def confirm_several_scopes(overrides: Sequence[ListedOverride]) -> None:
+def confirm_several_scopes(overrides: Sequence[OverrideRow]) -> None:
     """At a terminal, ask before overrides of several scopes end. Raises GtmError if the operator declines."""
     active = [override for override in overrides if override.remaining_s != 0]
     if len({override.service for override in active}) < 2 or not sys.stdin.isatty():
         return
     for override in active:
-        print_stderr(f"this ends the {override}")
+        print_stderr(f"this ends the {_describe(override)}")
     if not ask_yes_or_no(f"End all {len(active)} overrides?"):
         raise GtmError("Nothing was changed. --cluster-wide keeps the overrides of single services.")
 
 
-def describe_removal(overrides: Sequence[ListedOverride], removed_ids: Collection[str]) -> list[str]:
+def describe_removal(overrides: Sequence[OverrideRow], removed_ids: Collection[str]) -> list[str]:
     """Return a line for each override that has ended, and then for each that stays in effect."""
     ended = [override for override in overrides if override.id in removed_ids]
     kept = [override for override in overrides if override not in ended and override.remaining_s != 0]
-    return [*(f"ended: {override}" for override in ended), *(f"still set: {override}" for override in kept)]
+    return [
+        *(f"ended: {_describe(override)}" for override in ended),
+        *(f"still set: {_describe(override)}" for override in kept),
+    ]

@@ -3,17 +3,17 @@
 
 import asyncio
 from functools import partial
-from typing import Annotated, Any
+from typing import Annotated
 
-import msgspec
 import typer
 from rich.console import Console
 from rich.text import Text
 
 from gtm.api.client import ApiClient
 from gtm.api.decoding import decode
+from gtm.api.schemas.responses import Locked, OverrideSet, Removed, Switched
 from gtm.cli.commands.inspect.status import overrides_table
-from gtm.cli.commands.traffic._peer_outcomes import describe_peers, missed_peers, require_every_peer
+from gtm.cli.commands.traffic._peer_outcomes import Peers, describe_peers, missed_peers, require_every_peer
 from gtm.cli.commands.traffic.drain_wait import AddressDrainTracker, ClusterDrainTracker
 from gtm.cli.commands.traffic.override_scope import (
     ScopeOptions,
@@ -37,6 +37,7 @@ from gtm.cli.output import (
 )
 from gtm.cli.render.forecasts import show_drain_advice, show_dry_run
 from gtm.model.errors import ConfigError, GtmError, StoreUnavailable
+from gtm.model.forwarded_changes import PeerOutcome
 from gtm.model.ids import Side
 from gtm.model.override import Action, is_address_or_host_name, scope_flag
 from gtm.model.syntax.quantity import parse_fraction
@@ -168,24 +169,26 @@ async def drain(
         if wait:
             await progress.poll()  # DNS answers from before the drain may still be cached
         response = await client.post("overrides", {**body, **options})
+        result = decode(OverrideSet, response)
         response |= await _demand_advice(client, cluster, service, options["for_s"])
         if output is Output.TABLE:
             show(response, output, partial(show_drain_advice, response))
-        if wait and not missed_peers(response):
-            progress.override_id, progress.is_on_peers = response["id"], bool(response.get("peers"))
+        if wait and not missed_peers(result.peers):
+            progress.override_id, progress.is_on_peers = result.id, bool(result.peers)
             await _wait_until_drained(progress, timeout_s)
     undrain_command = f"gtm undrain {cluster} {scope_flag(service)}"
-    _show_change(response, output, f"{response['id']} is set; end it with: {undrain_command}")
+    _show_change(response, result.peers, output, f"{result.id} is set; end it with: {undrain_command}")
 
 
 def _show_dry_run(response: dict[str, object], output: Output) -> None:
-    show_dry_run(response, output, describe_peers(response))
-    require_every_peer(response, is_dry_run=True)
+    peers = decode(list[PeerOutcome], response.get("peers", []))
+    show_dry_run(response, output, describe_peers(peers))
+    require_every_peer(peers, is_dry_run=True)
 
 
-def _show_change(response: dict[str, object], output: Output, *lines: str) -> None:
-    show_line(response, output, *lines, *describe_peers(response))
-    require_every_peer(response)
+def _show_change(response: dict[str, object], peers: Peers, output: Output, *lines: str) -> None:
+    show_line(response, output, *lines, *describe_peers(peers))
+    require_every_peer(peers)
 
 
 async def _demand_advice(
@@ -267,9 +270,9 @@ async def _remove_overrides(
     if options["dry_run"]:
         _show_dry_run(response, output)
         return
-    removed = msgspec.convert(response["removed"], list[str])
-    summary = f"removed: {', '.join(removed) or 'nothing on this node'}"
-    _show_change(response, output, summary, *describe_removal(overrides, removed))
+    result = decode(Removed, response)
+    summary = f"removed: {', '.join(result.removed) or 'nothing on this node'}"
+    _show_change(response, result.peers, output, summary, *describe_removal(overrides, result.removed))
 
 
 @app.command("set")
@@ -333,7 +336,8 @@ async def set_override(
     if dry_run:
         _show_dry_run(response, output)
         return
-    _show_change(response, output, f"{response['id']} is set")
+    result = decode(OverrideSet, response)
+    _show_change(response, result.peers, output, f"{result.id} is set")
 
 
 @app.command("list")
@@ -344,9 +348,9 @@ async def list_overrides(access: ApiAccess, output: OutputOption = Output.TABLE)
     Example: gtm override list
     """
     async with access.connect() as client:
-        overrides: list[dict[str, Any]] = await client.get("overrides")
+        overrides = await client.get("overrides")
         try:
-            locked = (await client.get("overrides/lock"))["locked"]
+            locked = decode(Locked, await client.get("overrides/lock")).locked
         except StoreUnavailable:
             locked = "status unknown: etcd is unreachable"
 
@@ -429,8 +433,9 @@ async def switch(
     if dry_run:
         _show_dry_run(response, output)
         return
-    summary = f"{len(response['set'])} set, {len(response['removed'])} removed, at once"
-    _show_change(response, output, summary, *describe_removal(overrides, response["removed"]))
+    result = decode(Switched, response)
+    summary = f"{len(result.set)} set, {len(result.removed)} removed, at once"
+    _show_change(response, result.peers, output, summary, *describe_removal(overrides, result.removed))
 
 
 @app.command("lock")
@@ -442,7 +447,7 @@ async def lock(access: ApiAccess, reason: ReasonOption, output: OutputOption = O
     """
     async with access.connect() as client:
         response = await client.post("overrides/lock", {"reason": reason})
-    show_line(response, output, f"overrides are locked {response['locked']}")
+    show_line(response, output, f"overrides are locked {decode(Locked, response).locked}")
 
 
 @app.command("unlock")

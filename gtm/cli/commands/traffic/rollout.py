@@ -12,7 +12,7 @@ from rich.console import Console
 from rich.table import Table
 
 from gtm.api.client import ApiClient, ResponseLost
-from gtm.cli.commands.traffic.rollout_wait import EXIT_CODES, RolloutJson, RolloutWaiter
+from gtm.cli.commands.traffic.rollout_wait import EXIT_CODES, RolloutJson, RolloutWaiter, decode_rollout
 from gtm.cli.completion import complete_rollout
 from gtm.cli.names import NamespaceOption, split_name, unique_namespace
 from gtm.cli.output import (
@@ -31,6 +31,7 @@ from gtm.cli.output import (
     show_line,
 )
 from gtm.model.errors import ConfigError
+from gtm.model.rollout_rows import RolloutRow
 from gtm.model.syntax.humanize import humanize_duration
 from gtm.runtime.retry import Backoff
 
@@ -127,15 +128,20 @@ async def status(
     """
     async with access.connect() as client:
         if name is None:
-            rows = await client.get("rollouts")
-            rows = [row for row in rows if namespace in ("", row["name"].partition("/")[0])]
-            show(rows, output, partial(_print_rollouts, rows))
+            responses = [
+                each
+                for each in await client.get("rollouts")
+                if namespace in ("", decode_rollout(each).name.partition("/")[0])
+            ]
+            rows = [decode_rollout(each) for each in responses]
+            show(responses, output, partial(_print_rollouts, rows))
         else:
-            rows = [await client.get(await _rollout_path(client, name, namespace))]
-            show(rows[0], output, partial(_print_details, rows[0]))
-    if any(row["stale"] for row in rows):
+            response = await client.get(await _rollout_path(client, name, namespace))
+            rows = [decode_rollout(response)]
+            show(response, output, partial(_print_details, rows[0]))
+    if any(row.stale for row in rows):
         print_stderr(_STALE_WARNING)
-    raise typer.Exit(0 if name is None else EXIT_CODES.get(rows[0]["phase"], 0))
+    raise typer.Exit(0 if name is None else EXIT_CODES.get(rows[0].phase, 0))
 
 
 @app.command()
@@ -263,7 +269,7 @@ async def _rollout_path(client: ApiClient, rollout_name: str, namespace: str) ->
     if not name or "/" in namespace or rollout_name.startswith("/"):
         raise ConfigError([f"{rollout_name!r} is not of the form name or namespace/name"])
     if not namespace:
-        names = [row["name"].split("/") for row in await client.get("rollouts")]
+        names = [decode_rollout(each).name.split("/") for each in await client.get("rollouts")]
         namespace = unique_namespace(
             name, (row_namespace for row_namespace, row_name in names if row_name == name)
         )
@@ -304,81 +310,86 @@ async def _wait(
         fail(result.exit_code, result.message)
 
 
-def _show_result(rollout: RolloutJson, output: Output) -> None:
-    show_line(rollout, output, f"{rollout['name']}: {rollout['phase']}: {rollout['message']}")
+def _show_result(response: RolloutJson, output: Output) -> None:
+    rollout = decode_rollout(response)
+    show_line(response, output, f"{rollout.name}: {rollout.phase}: {rollout.message}")
 
 
-def _describe_position(rollout: RolloutJson) -> str:
-    if not rollout["run_id"]:
+def _describe_position(rollout: RolloutRow) -> str:
+    if not rollout.run_id:
         return "-"
-    wave = f"wave {rollout['wave']}/{len(rollout['waves'])}, " if len(rollout["waves"]) > 1 else ""
-    return f"{wave}step {rollout['step']}/{len(rollout['steps'])}"
+    wave = f"wave {rollout.wave}/{len(rollout.waves)}, " if len(rollout.waves) > 1 else ""
+    return f"{wave}step {rollout.step}/{len(rollout.steps)}"
 
 
-def _print_rollouts(rows: list[RolloutJson], console: Console) -> None:
+def _print_rollouts(rows: list[RolloutRow], console: Console) -> None:
     table = make_table("rollout", "service", "from", "to", "phase", "position", "weight")
     for row in rows:
-        versions = (row["old"]["name"], row["new"]["name"])
+        versions = (row.old.name, row.new.name)
         table.add_row(
-            row["name"],
-            row["service"],
+            row.name,
+            row.service,
             *versions,
-            row["phase"],
+            row.phase,
             _describe_position(row),
-            f"{row['weight']} %",
+            f"{row.weight} %",
         )
     console.print(table if rows else "there are no rollouts")
 
 
-def _print_details(rollout: RolloutJson, console: Console) -> None:
+def _print_details(rollout: RolloutRow, console: Console) -> None:
     facts = [
-        ("rollout", rollout["name"]),
-        ("service", f"{rollout['service']}, from {rollout['old']['name']} to {rollout['new']['name']}"),
-        ("phase", ": ".join(filter(None, (rollout["phase"], rollout["message"])))),
+        ("rollout", rollout.name),
+        ("service", f"{rollout.service}, from {rollout.old.name} to {rollout.new.name}"),
+        ("phase", ": ".join(filter(None, (rollout.phase, rollout.message)))),
     ]
-    if not rollout["run_id"]:
+    if not rollout.run_id:
         console.print(make_grid(*facts))
         return
-    bake_s = rollout["steps"][rollout["step"] - 1]["bake_s"]
+    bake_s = rollout.steps[rollout.step - 1].bake_s
     facts += [
         ("position", _describe_position(rollout)),
-        ("bake time", f"{rollout['baked_s']:.0f} s of {bake_s:.0f} s"),
-        ("requests", f"{rollout['step_requests']} in this step, {rollout['checks']['min_requests']} needed"),
+        ("bake time", f"{rollout.baked_s:.0f} s of {bake_s:.0f} s"),
+        ("requests", f"{rollout.step_requests} in this step, {rollout.checks.min_requests} needed"),
         (
             "duration",
-            f"{humanize_duration(rollout['elapsed_s'])} ({humanize_duration(rollout['planned_s'])} planned)",
+            f"{humanize_duration(rollout.elapsed_s)} ({humanize_duration(rollout.planned_s)} planned)",
         ),
-        ("started by", ": ".join(filter(None, (rollout["owner"], rollout["reason"])))),
+        ("started by", ": ".join(filter(None, (rollout.owner, rollout.reason)))),
     ]
-    if actual := ", ".join(f"{name} {weight} %" for name, weight in rollout["actual_weights"].items()):
+    if actual := ", ".join(f"{name} {weight} %" for name, weight in rollout.actual_weights.items()):
         facts.append(("actual weight", f"{actual}, because a subset lacks healthy endpoints"))
-    waves = make_table("wave", "clusters", f"assigned to {rollout['new']['name']}")
-    for number, wave in enumerate(rollout["waves"], start=1):
-        waves.add_row(str(number), ", ".join(wave["clusters"]), f"{wave['weight']} %")
+    waves = make_table("wave", "clusters", f"assigned to {rollout.new.name}")
+    for number, wave in enumerate(rollout.waves, start=1):
+        waves.add_row(str(number), ", ".join(wave.clusters), f"{wave.weight} %")
     events = make_table("after", "event")
-    for event in rollout["events"]:
-        events.add_row(f"{event['after_s']:.0f} s", event["message"])
+    for event in rollout.events:
+        events.add_row(f"{event.after_s:.0f} s", event.message)
     console.print(make_grid(*facts))
     for table in (waves, _version_table(rollout), events):
         console.print()
         console.print(table)
 
 
-def _version_table(rollout: RolloutJson) -> Table:
+def _version_table(rollout: RolloutRow) -> Table:
     """Add a column for each kind of failure that occurred and that the success rate omits."""
-    versions = rollout["old"], rollout["new"]
-    columns = {"client_error_ratio": "4xx", "unanswered_ratio": "unanswered", "abandoned_ratio": "abandoned"}
-    columns = {key: title for key, title in columns.items() if any(each.get(key) for each in versions)}
-    latency_title = f"p{rollout['checks']['latency_percentile']} latency"
-    table = make_table("version", "compared requests", "success rate", latency_title, *columns.values())
-    for version in versions:
-        latency_ms = version["latency_ms"]
+    versions = rollout.old, rollout.new
+    ratios_by_title = {
+        "4xx": [each.client_error_ratio for each in versions],
+        "unanswered": [each.unanswered_ratio for each in versions],
+        "abandoned": [each.abandoned_ratio for each in versions],
+    }
+    columns = {title: ratios for title, ratios in ratios_by_title.items() if any(ratios)}
+    latency_title = f"p{rollout.checks.latency_percentile} latency"
+    table = make_table("version", "compared requests", "success rate", latency_title, *columns)
+    for index, version in enumerate(versions):
+        latency_ms = version.latency_ms
         table.add_row(
-            version["name"],
-            str(version["requests"]),
-            _percent(version["success_rate"]),
+            version.name,
+            str(version.requests),
+            _percent(version.success_rate),
             "-" if latency_ms is None else f"{latency_ms:.0f} ms",
-            *(_percent(version.get(key)) for key in columns),
+            *(_percent(ratios[index]) for ratios in columns.values()),
         )
     return table
 

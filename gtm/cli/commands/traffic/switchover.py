@@ -14,6 +14,8 @@ import typer
 from rich.console import Console
 
 from gtm.api.client import ApiClient
+from gtm.api.decoding import decode
+from gtm.api.schemas.fleet import Status
 from gtm.api.switchover_client import SwitchoverRun
 from gtm.cli.commands.traffic.overrides import ReasonOption
 from gtm.cli.completion import complete_cluster, complete_service
@@ -205,11 +207,11 @@ async def _describe_state(client: ApiClient, service: str) -> list[str]:
     """Read the state again, because another operator may have changed it."""
     with suppress(GtmError):
         await client.get(f"services/{service}", _STATUS_TIMEOUT_S)  # Unlike status, this waits for changes.
-        status = await client.get("status", _STATUS_TIMEOUT_S)
-        for row in status["single_active"] if status["etcd_connected"] else ():
-            if service not in row["services"]:
+        status = decode(Status, await client.get("status", _STATUS_TIMEOUT_S))
+        for row in status.single_active if status.etcd_connected else ():
+            if service not in row.services:
                 continue
-            if row["switchover"]:
-                return [f"all clusters stay closed for {service}: {row['state']}", row["next_step"]]
-            return [f"the active cluster of {service} is {row['active'] or 'none'} ({row['state']})"]
+            if row.switchover:
+                return [f"all clusters stay closed for {service}: {row.state}", row.next_step]
+            return [f"the active cluster of {service} is {row.active or 'none'} ({row.state})"]
     return [f"all clusters may be closed for {service}. `gtm status` shows how to resume or abort"]

@@ -12,7 +12,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from prometheus_client import CollectorRegistry
 
-from gtm.api.handlers.publications import PublicationView
+from gtm.api.schemas.publications import PublicationView
 from gtm.dns.publish.report import PublishFault
 from gtm.manager.outputs.external_dns import ROLE, PublicationOutput
 from gtm.manager.planning.cycle import Cycle

@@ -7,7 +7,8 @@ from rich.console import Console
 
 from gtm.cli.commands.traffic.rollout import _print_details
 from gtm.control.views.rollouts import _version_row
-from gtm.model.rollout import RequestSample, RolloutLimits
+from gtm.model.rollout import RequestSample, RolloutLimits, RolloutStep
+from gtm.model.rollout_rows import RolloutRow
 from gtm.model.signals import UNANSWERED_BUCKET
 
 HEALTHY = RequestSample(requests=40, latency=(40,), client_errors=0, abandoned=0)
@@ -15,19 +16,15 @@ HEALTHY = RequestSample(requests=40, latency=(40,), client_errors=0, abandoned=0
 
 def version_table(new_sample):
     limits = RolloutLimits()
-    rollout = {
-        **dict.fromkeys(("name", "service", "phase", "message", "run_id", "owner", "reason"), "x"),
-        **dict.fromkeys(("step", "wave", "weight", "baked_s", "step_requests", "elapsed_s", "planned_s"), 1),
-        "steps": [{"bake_s": 1}],
-        "waves": [],
-        "events": [],
-        "actual_weights": {},
-        "checks": limits,
-        "old": _version_row("v1", HEALTHY, limits),
-        "new": _version_row("v2", new_sample, limits),
-    }
+    rollout = RolloutRow(
+        run_id="1",
+        step=1,
+        steps=(RolloutStep(weight=1),),
+        old=_version_row("v1", HEALTHY, limits),
+        new=_version_row("v2", new_sample, limits),
+    )
     console = Console(width=200, record=True)
-    _print_details(msgspec.to_builtins(rollout), console)
+    _print_details(rollout, console)
     lines = console.export_text().splitlines()
     return [line.rstrip() for line in lines if line.startswith(("version", "v1", "v2"))]
 

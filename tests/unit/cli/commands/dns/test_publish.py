@@ -7,8 +7,11 @@ import pytest
 from rich.console import Console
 from typer.testing import CliRunner
 
+from gtm.api.decoding import decode
+from gtm.api.schemas.publications import PublicationView
 from gtm.cli.app import app
 from gtm.cli.commands.dns.publish import _print_proposal, _print_publications
+from gtm.dns.publish.report import Proposal
 
 LINE = {"name": "web.e.test.", "action": "claim", "before": [], "after": ["A 60 192.0.2.1"]}
 HELD = {"name": "old.e.test.", "action": "withdraw", "before": ["A 60 192.0.2.9"], "after": []}
@@ -40,7 +43,7 @@ def test_flags_that_make_no_sense_are_refused(words: list[str], fault: str) -> N
 def shown(draw: Any, value: object) -> str:
     console = Console(width=200, no_color=True)
     with console.capture() as captured:
-        draw(value, console)
+        draw(decode(Proposal if draw is _print_proposal else list[PublicationView], value), console)
     return captured.get()
 
 

@@ -10,9 +10,10 @@ import pytest
 from rich.console import Console
 from typer.testing import CliRunner
 
+from gtm.api.schemas.responses import FindingSubject, Written
 from gtm.cli.app import app
 from gtm.cli.commands.resources import audit
-from gtm.cli.commands.resources.documents import show_related_findings
+from gtm.cli.commands.resources.documents import describe_dry_run, show_related_findings
 from gtm.identity.mtls.ssl_context import server_ssl_context
 from tests.support.pki import make_pki
 from tests.unit.cli.commands.resources.test_documents import SERVICE
@@ -33,7 +34,7 @@ def run(tmp_path):
             length = re.search(rb"Content-Length: (\d+)", await reader.readuntil(b"\r\n\r\n"))[1]
             request = json.loads(await reader.readexactly(int(length)))
             body = json.dumps(
-                {"changes": [change], "findings": [], "refused": [], "written": [], "changed": []}
+                {"changes": [change], "findings": [], "refused": [], "written": [], "of_a_newer_manager": 1}
             )
             if change or "kind: Namespace" in request.get("text", ""):
                 writer.write(f"HTTP/1.1 200 OK\r\nConnection: close\r\n\r\n{body}".encode())
@@ -95,9 +96,9 @@ async def test_diff_prints_every_field_that_an_older_manager_reports(run):
 @pytest.mark.parametrize(
     ("text", "subjects", "is_shown"),
     [
-        ("reworded", [{"severity": "error", "document": ""}], True),
-        ("reworded", [{"severity": "info", "document": "Cluster/eu"}], True),
-        ("error: Cluster/eu: quoted", [{"severity": "info", "document": "Cluster/us"}], False),
+        ("reworded", [FindingSubject("error", "")], True),
+        ("reworded", [FindingSubject("info", "Cluster/eu")], True),
+        ("error: Cluster/eu: quoted", [FindingSubject("info", "Cluster/us")], False),
     ],
 )
 def test_an_existing_finding_is_shown_by_its_severity_and_resource(capsys, text, subjects, is_shown):
@@ -107,7 +108,12 @@ def test_an_existing_finding_is_shown_by_its_severity_and_resource(capsys, text,
 
 def test_a_rollback_shows_no_finding_of_a_resource_that_a_value_only_mentions(capsys):
     finding = "info: Cluster/us: odd"
-    response = {"changes": ["changed Cluster/eu: note: a -> Cluster/us"], "changed": ["Cluster/eu"]}
-    response |= {"findings": [finding], "written": []}
-    audit._print_restored_changes(response, {finding}, Console(), dry_run=False)
+    result = Written(["changed Cluster/eu: note: a -> Cluster/us"], [finding], [], [], changed=["Cluster/eu"])
+    audit._print_restored_changes(result, {finding}, Console(), dry_run=False)
     assert finding not in capsys.readouterr().out
+
+
+@pytest.mark.parametrize(("undo_accepted", "ending"), [(False, "written"), (True, "without --force")])
+def test_a_dry_run_suggests_no_force_for_a_change_that_cannot_be_undone(undo_accepted, ending):
+    result = Written(["added Cluster/eu"], [], ["reworded"], [], undo_accepted=undo_accepted)
+    assert describe_dry_run(result, "written").endswith(ending)

@@ -16,14 +16,17 @@ from gtm.dns.publish.desired import DesiredName
 from gtm.dns.publish.diff import apply, compare
 from gtm.dns.publish.report import proposal_of
 from gtm.model.errors import GtmError
+from gtm.model.view_rows import ClusterRow, GatewayRow, Refusal, ServiceRow
 from gtm.model.vote import AddressVote, TargetVotes
 from gtm.routing.compute import compute_plan
 from tests.support.targets import fleet, service, voted
 from tests.support.virtual_time import run_in_virtual_time
 
+GATEWAY = msgspec.to_builtins(GatewayRow("eu", "eu-gw-1", "SYNCED", "", "", "", "", 0.0, {}, []))
 
-def gateway(**sides: dict[str, float]) -> dict[str, object]:
-    return {"gateway": "eu-gw-1", "remaining": sides}
+
+def gateway(**sides):
+    return msgspec.convert(GATEWAY | {"remaining": sides}, GatewayRow)
 
 
 def test_idle_connections_and_callers_inside_are_nothing() -> None:
@@ -54,7 +57,10 @@ def test_remaining_traffic_is_summed_by_listener() -> None:
 
 def test_only_a_refusal_of_shares_is_waited_for_without_an_end() -> None:
     kinds = {"a": "Listener", "b": "ClusterLoadAssignment"}
-    rows = [{"gateway": name, "state": "NACK", "nacks": [{"type": kind}]} for name, kind in kinds.items()]
+    rows = [
+        msgspec.structs.replace(gateway(), gateway=name, state="NACK", nacks=[Refusal(kind, "", [])])
+        for name, kind in kinds.items()
+    ]
     assert unsynced_gateways(rows, nacked_only=False) == ["a (NACK)", "b (NACK)"]
     assert unsynced_gateways(rows, nacked_only=True) == ["b (NACK)"]
 
@@ -70,11 +76,12 @@ class ScriptedApi:
         self.states, self.propagates_s, self.liveness = (before, after), propagates_s, liveness
 
     async def get(self, path):
-        row = gateway() | {"cluster": "eu", "state": "SYNCED", "nacks": []} | self.states[now() > 100]
+        row = GATEWAY | self.states[now() > 100]
+        cluster = ClusterRow("eu", "", "", "active", self.liveness, None, [], [], [], [], 0, 0, 0, "")
         return {
             "services": [],
             "gateways": [row],
-            "clusters": [{"name": "eu", "liveness": self.liveness}],
+            "clusters": [msgspec.to_builtins(cluster)],
             "publications": [{"name": "aws", "state": "published", "min_ttl_s": 30}],
         }[path]
 
@@ -105,8 +112,8 @@ def test_only_the_traffic_of_the_drained_service_is_awaited(waited_s, field):
 
 class ApiWithBoundService(ScriptedApi):
     async def get(self, path):
-        row = {"service": "shop/batch", "source": "cluster:eu", "targets": {"eu": 100}, "bound_to": "eu"}
-        return [row] if path == "services" else await super().get(path)
+        row = ServiceRow("shop/batch", [], "cluster:eu", {"eu": 100}, [], "", 5, bound_to="eu")
+        return [msgspec.to_builtins(row)] if path == "services" else await super().get(path)
 
 
 def test_a_cluster_drain_waits_for_all_traffic_but_that_of_bound_services(capsys):

@@ -8,7 +8,7 @@ import pytest
 
 from gtm.api.client import ApiUnreachable
 from gtm.cli.commands.traffic.rollout_wait import RolloutWaiter
-from gtm.control.views.rollouts import RolloutEventRow, RolloutRow
+from gtm.model.rollout_rows import RolloutEventRow, RolloutRow
 from tests.support.virtual_time import run_in_virtual_time
 
 
@@ -49,6 +49,7 @@ def wait(timeline, **limits):
         ({0: row("paused", pause_cause="operator")}, {}, (7, 0)),
         ({0: row("awaiting-approval"), 500: DONE}, {"max_pause_s": 600}, (0, 500)),
         ({0: RUNNING, 10: NO_DATA}, {}, (7, 130)),
+        ({0: row("paused", pause_cause="of-a-newer-manager") | {"new_field": 1}}, {}, (7, 120)),
         ({0: NO_DATA, 100: RUNNING, 110: NO_DATA, 200: DONE}, {}, (0, 200)),
         ({0: RUNNING}, {"timeout_s": 60}, (8, 60)),
         ({0: DOWN, 200: RUNNING, 210: DOWN, 500: DONE}, {}, (0, 500)),
