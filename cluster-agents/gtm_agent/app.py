@@ -15,7 +15,7 @@ import uvloop
 from prometheus_client import CollectorRegistry
 
 from gtm import __version__
-from gtm.model.errors import ConfigError
+from gtm.model.errors import ConfigError, ListenError
 from gtm.model.syntax.printable import escape_line
 from gtm.monitor.witness.heartbeat_lease import TakenOver
 from gtm.runtime.telemetry.log import configure_daemon_logging
@@ -98,7 +98,8 @@ def _check(settings: AgentSettings) -> int:
 def _listen_setting(settings: AgentSettings, error: OSError) -> str:
     """Return the setting whose address could not be bound."""
     servers = {"xds": settings.xds, "callers": settings.callers, "sidecars": settings.sidecars}
-    names = [name for name, server in servers.items() if server and f" {server.listen}: " in str(error)]
+    address = error.address if isinstance(error, ListenError) else None
+    names = [name for name, server in servers.items() if server and str(server.listen) == address]
     return ", ".join(f"{name}.listen" for name in names or ["api"])
 
 

@@ -58,7 +58,11 @@ class FatalError(GtmError):
 
 
 class ListenError(FatalError, OSError):
-    """A server cannot bind its address. The message contains the address."""
+    """A server cannot bind its address. The message contains the address too."""
+
+    def __init__(self, message: str, address: str = "") -> None:
+        super().__init__(message)
+        self.address = address
 
 
 class GuardRefused(GtmError):

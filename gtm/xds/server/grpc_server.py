@@ -184,7 +184,7 @@ class XdsServer:
             else:
                 port = server.add_secure_port(listen_address, credentials)
         except RuntimeError as error:
-            raise ListenError(f"can't listen on {listen_address}: {error}") from error
+            raise ListenError(f"can't listen on {listen_address}: {error}", listen_address) from error
         await server.start()
         self._server = server
         _log.info("xds server listening", listen=listen_address, port=port, tls=credentials is not None)
