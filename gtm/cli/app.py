@@ -19,6 +19,8 @@ _SECTIONS: dict[str, CommandTable] = {
             "up",
             "Run DNS failover from one file: health checks, DNS server, API and dashboard, without etcd.",
         ),
+        "lab": ("commands.install.lab", "app", "Run a complete three-cluster fleet on this machine."),
+        "fleet": ("commands.fleet.group", "app", "Install, upgrade and uninstall gtm on Kubernetes."),
     },
     "Inspect the fleet": {
         "status": (
@@ -76,6 +78,11 @@ _SECTIONS: dict[str, CommandTable] = {
             "commands.resources.documents",
             "apply",
             "Create or update resources from manifests. Either all changes take effect or none do.",
+        ),
+        "rollback": (
+            "commands.resources.audit",
+            "rollback",
+            "Undo a resource change from the audit log, in one transaction.",
         ),
         "diff": (
             "commands.resources.documents",
@@ -135,11 +142,6 @@ _SECTIONS: dict[str, CommandTable] = {
             "audit",
             "Show the audit log of resource changes, overrides, drills and other actions, newest first.",
         ),
-        "rollback": (
-            "commands.resources.audit",
-            "rollback",
-            "Undo a resource change from the audit log, in one transaction.",
-        ),
         "backup": (
             "commands.resources.audit",
             "backup",
@@ -193,13 +195,11 @@ _SECTIONS: dict[str, CommandTable] = {
         "whoami": ("commands.identity.auth", "whoami", "Show your name and role as the managers see them."),
     },
     "Install and run": {
-        "fleet": ("commands.fleet.group", "app", "Install, upgrade and uninstall gtm on Kubernetes."),
         "inject": (
             "commands.install.inject",
             "inject",
             "Print Kubernetes manifests with the sidecar added to each workload.",
         ),
-        "lab": ("commands.install.lab", "app", "Run a complete three-cluster fleet on this machine."),
         "examples": (
             "commands.install.examples",
             "examples",
