@@ -54,8 +54,6 @@ def is_about(incident: Incident, name: str) -> bool:
     """Return whether this site, process, etcd member or secondary DNS server is the incident's subject."""
     if incident.subject is not msgspec.UNSET:
         return incident.subject == name
-    if incident.kind in ("process-down", "peer-silent", "process-fault"):  # 0.7 names it only in words.
-        return name in (word.rstrip(":,") for word in incident.summary.split())
     return incident.id == f"{incident.kind}/{name}"
 
 

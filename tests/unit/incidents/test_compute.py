@@ -307,9 +307,6 @@ def test_a_drill_is_aborted_by_another_clusters_failure_although_the_text_names_
         ("process-fault/m1/0", "", "assignment of eu is withheld", True),
         ("etcd-member-down/eu", msgspec.UNSET, "reworded", False),
         ("name-removed", msgspec.UNSET, "a change removed eu from DNS", True),
-        # From a 0.7 manager:
-        ("process-down/m1", msgspec.UNSET, "the manager m1 at site eu sends no heartbeat", False),
-        ("process-down/m1", msgspec.UNSET, "the manager m1 at site us sends no heartbeat", True),
     ],
 )
 def test_a_drill_explains_an_incident_without_clusters_by_its_subject(incident_id, subject, summary, aborts):

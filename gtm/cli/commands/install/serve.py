@@ -12,7 +12,7 @@ import uvloop
 from gtm.cli.output import leaf_errors, sync_command
 from gtm.manager.app import serve_until_signalled
 from gtm.manager.settings import ManagerSettings
-from gtm.model.errors import ConfigError
+from gtm.model.errors import ConfigError, ListenError
 from gtm.runtime.telemetry.log import configure_daemon_logging
 from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
 from gtm.settings.load import load_settings, log_ignored_variables
@@ -65,9 +65,11 @@ async def _run(settings: ManagerSettings, config_file: Path) -> None:
 def _describe_os_error(settings: ManagerSettings, config_file: Path, error: OSError) -> str:
     """Describe an error, and name the setting that caused it if that is known."""
     text = str(error)
+    address = error.address if isinstance(error, ListenError) else None
     sections = {"api.listen": settings.api, "health.listen": settings.health, "xds.listen": settings.xds}
     for name, section in sections.items():
-        if section and (str(section.listen) in text or str(section.listen.pair) in text):
+        # asyncio names the address only in its message.
+        if section and (str(section.listen) == address or str(section.listen.pair) in text):
             reason = error.strerror or text
             return (
                 f"{config_file}: {name}: {section.listen}: "
