@@ -258,24 +258,3 @@ def _describe_witness(witness: WitnessRow) -> list[str]:
         "may vote" if witness.may_vote else "may not vote",
         *(f"can't reach {target}" for target in witness.unreachable),
     ]
-
-
-def service_note(row: Row) -> str:
-    """Return why a source's traffic may not follow its row, or ''."""
-    if row.get("stale"):
-        return "last known; etcd is unreachable"
-    cluster = row["source"].removeprefix("cluster:")
-    notes = {"LOST": f"planned only; {cluster} is LOST", "STALE": "planned only; its agent is silent"}
-    return notes.get(row.get("source_liveness", ""), "")
-
-
-def service_lines(rows: list[Row]) -> dict[str, str]:
-    """Return one line per service and source."""
-    return {
-        f"{row['service']} from {row['source']}": " ".join(
-            [f"{name}:{weight}" for name, weight in row["targets"].items()] or ["nothing"]
-        )
-        + (f" then {' '.join(row['fallbacks'])}" if row["fallbacks"] else "")
-        + (f" ({note})" if (note := service_note(row)) else "")
-        for row in rows
-    }

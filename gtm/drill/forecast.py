@@ -19,6 +19,7 @@ from gtm.drill.evidence.moves import (
     named_services,
     switches_over,
 )
+from gtm.drill.expected_effect import Forecast, PercentSharesBySource
 from gtm.drill.recovery.admission import world_after_run
 from gtm.health.fleet import view_fleet
 from gtm.model.document import DrillPlanSpec
@@ -33,9 +34,9 @@ from gtm.model.document.drill_plan import (
     WithdrawFault,
 )
 from gtm.model.document.drill_recovery import RecoveryFault
-from gtm.model.ids import Percent, ServiceKey, ServiceName, Side
-from gtm.model.impact import Impact
+from gtm.model.ids import ServiceKey, Side
 from gtm.model.ledger import ServiceLedger
+from gtm.model.outlook import Comparison
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
 from gtm.model.plan import RoutingPlan, ServicePlan, Source, SourceKind
@@ -43,29 +44,12 @@ from gtm.model.route_key import RouteKey
 from gtm.model.world import World
 from gtm.routing.compute import ReplanResult, replan
 from gtm.routing.simulation.impact import ForecastBaseline, compute_impact, forecast_baseline, moved_percent
-from gtm.routing.simulation.plan_diff import Comparison, compare_with_baseline
+from gtm.routing.simulation.plan_diff import compare_with_baseline
 from gtm.routing.simulation.scenarios import mark_cluster_lost, mark_links_down, settle_and_plan
 from gtm.routing.single_active.following import group_members
 
-PercentSharesBySource = dict[str, dict[str, int]]
-"""Percent by `service from source` and cluster."""
 MAX_STORED_ROWS = 500
 """The maximum number of forecast rows in the drill's state record, which is written every second."""
-
-
-class Forecast(Impact, frozen=True, kw_only=True):
-    """The expected effect of the drill, compared with the current state."""
-
-    changes: Comparison
-    """What differs between the plans."""
-    shares: PercentSharesBySource
-    """Percent by `service from source` and cluster."""
-    returning: Percent = 0.0
-    """The percentage of all traffic that has yet to fail back, or that of the calls if it is higher."""
-    moved_services: tuple[ServiceName, ...] = ()
-    """The services whose requests or DNS answers leave the drill's clusters. Stored only in part."""
-    moves: dict[ServiceName, ServiceMove] = msgspec.field(default_factory=dict)
-    """The details for those of `moved_services` that the drill names, probes or requests."""
 
 
 def overrides_of(

@@ -278,3 +278,12 @@ def _describe_missing_reports(first_sequence: int, last_sequence: int) -> str:
 
 def _report_chain_digest(encoded_report: bytes) -> str:
     return hashlib.sha256(encoded_report).hexdigest()
+
+
+class RoutingAfterDrill(msgspec.Struct, frozen=True):
+    """Whether routing is back after a drill."""
+
+    state: Literal["back", "not-back", "unknown"]
+    """The verdict."""
+    text: Sentence
+    """The verdict and its cause, as a sentence."""

@@ -38,7 +38,7 @@ from gtm.drill.report.result import Outcome, Report, Times
 from gtm.drill.restoration import unrestored_routes
 from gtm.drill.scenarios.url_secrets import redact_urls
 from gtm.drill.switchover import SwitchoverInjector
-from gtm.drill.traffic import DrillTraffic
+from gtm.drill.traffic import DrillTraffic, TrafficProgress
 from gtm.drill.undo import needs_immediate_return, remove_overrides
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import DrainFault, HttpProvider, ProbePart, WithdrawFault, agent_fault_name
@@ -108,7 +108,7 @@ class Runner:
         fault_injector: RunnerFaultInjector,
         traffic: TrafficGenerator | None,
         on_event: Callable[[str], None],
-        on_phase_progress: Callable[[str, dict[str, object]], None] = lambda _phase, _progress: None,
+        on_phase_progress: Callable[[str, TrafficProgress], None] = lambda _phase, _progress: None,
         *,
         needs_approval: bool = False,
         is_in_manager: bool = False,
@@ -359,7 +359,9 @@ class Runner:
         self._on_progress(self.phase, progress)
         try:
             async with asyncio.timeout(MANAGER_TIMEOUT_S):
-                abort_reason = await self._control.beat(drill.state.id, self.phase, self._events, progress)
+                abort_reason = await self._control.beat(
+                    drill.state.id, self.phase, self._events, dict(progress)
+                )
         except (GtmError, TimeoutError) as error:
             silent_s = time.monotonic() - self._last_response_at
             if silent_s > MAX_SILENCE_S and not may_disrupt_managers(

@@ -7,7 +7,8 @@ A drill's overrides go through the same checks as an operator's overrides.
 from collections.abc import Collection, Sequence
 from math import ceil
 
-from gtm.drill.forecast import Forecast, affected_clusters, overrides_of, serving_clusters
+from gtm.drill.expected_effect import Forecast
+from gtm.drill.forecast import affected_clusters, overrides_of, serving_clusters
 from gtm.drill.records import DrillScope
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import RANDOM, DrainFault, SwitchoverFault, WithdrawFault

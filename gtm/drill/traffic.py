@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import AsyncIterator, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Protocol, runtime_checkable
+from typing import Protocol, TypedDict, runtime_checkable
 
 from msgspec.structs import replace
 
@@ -24,6 +24,14 @@ from gtm.runtime.waiting import cancel_and_wait
 
 _MIN_BASELINE_S = 3.0
 _RECENT_S = 5.0
+
+
+class TrafficProgress(TypedDict):
+    """The measurements so far, as a drill's heartbeat reports them."""
+
+    requests: int
+    failed: int
+    shares: dict[str, dict[str, float]]
 
 
 @runtime_checkable
@@ -187,7 +195,7 @@ class DrillTraffic:
         samples = (sample for sample in self.samples() if sample.at >= since)
         return [sample if sample.clusters else replace(sample, clusters=("",)) for sample in samples]
 
-    def progress(self) -> dict[str, object]:
+    def progress(self) -> TrafficProgress:
         """Return the total request counts and the shares of the last few seconds."""
         # A long drill has too many samples to count them all every second.
         for index, generator in enumerate((self._lab_load, self._clients)):

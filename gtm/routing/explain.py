@@ -4,7 +4,6 @@
 It only reads the plan and the state behind it, so it cannot disagree with what is served.
 """
 
-import msgspec
 from msgspec.structs import replace
 
 from gtm.health.fleet import view_fleet
@@ -12,8 +11,9 @@ from gtm.health.link_checks import failed_links
 from gtm.health.rotation_status import SIDES, AccessPath
 from gtm.health.target_quorum import target_voters
 from gtm.model.document import GlobalService, Sidecar
+from gtm.model.explanation_line import ExplanationLine
 from gtm.model.hosts.status import HostStatuses
-from gtm.model.ids import DocumentKey, ServiceKey, SourceName
+from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.override import Override
 from gtm.model.plan import (
     ClusterVerdict,
@@ -82,22 +82,6 @@ GATEWAY_FACTOR, GATEWAY_PANIC_PERCENT = 100_000, 1
 MAX_LISTED_CHANGES = 4
 _DETAIL_STEPS = ("cluster", "eligibility", "constraint")
 """Without agents, these only repeat the lines about targets and shares."""
-
-
-class ExplanationLine(msgspec.Struct, frozen=True, kw_only=True):
-    """One line of an explanation.
-
-    `step`: cluster, report, target, local, hosts, override, fact, traffic, impairment, load, eligibility,
-    share, constraint, fallback, excluded, outcome, gateways, ejection, scope, order, ttl, next.
-    `subject` is a cluster, a source or the service; `source` is set if the line applies to one source.
-    `is_detail` is true for a line that adds nothing for a service with only targets. Tables omit it.
-    """
-
-    step: str
-    subject: str
-    text: str
-    source: SourceName = ""
-    is_detail: bool | msgspec.UnsetType = msgspec.UNSET
 
 
 def explain_service(

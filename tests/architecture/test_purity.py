@@ -171,6 +171,7 @@ PURE = (
         "gtm.drill.scenarios.chaos_toolkit",
         "gtm.drill.report.build",
         "gtm.drill.evidence",
+        "gtm.drill.expected_effect",
         "gtm.drill.forecast",
         "gtm.drill.safety_checks",
         "gtm.drill.records",

@@ -19,10 +19,11 @@ from statistics import mean
 from gtm.model.document import ClusterLimitsPart
 from gtm.model.ids import ServiceKey
 from gtm.model.ledger import ClusterLedger, Withdrawal
+from gtm.model.outlook import Outlook
 from gtm.model.world import World
 from gtm.routing.compute import PlanCache, ReplanResult, replan
 from gtm.routing.simulation.cluster_load import plan_loads
-from gtm.routing.simulation.impact import Outlook, forecast_baseline, forecast_from_baseline
+from gtm.routing.simulation.impact import forecast_baseline, forecast_from_baseline
 from gtm.routing.simulation.scenarios import without_clusters
 from gtm.runtime.telemetry.responsive import tune_interpreter_for_latency
 from gtm.store import keys

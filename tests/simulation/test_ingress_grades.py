@@ -7,9 +7,11 @@ import pytest
 from msgspec.structs import replace
 from rich.console import Console
 
+from gtm.api.decoding import decode
 from gtm.api.handlers.fleet import WhatIf
 from gtm.cli.render.forecasts import show_whole_forecast
 from gtm.incidents.compute import compute_incidents
+from gtm.model.outlook import Outlook
 from gtm.model.report import ClusterProfile
 from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER
 from gtm.routing.simulation.site_loss import assess_loss
@@ -106,7 +108,9 @@ def test_whatif_says_yes_for_hosts_that_never_give_2xx_and_they_leave(status):
     console = Console(width=80)
     with console.capture() as output:
         show_whole_forecast(
-            whatif_json(fleet.cycle.world, WhatIf(without=["eu"]), {}, ANY_OBSERVER), console, ["eu"]
+            decode(Outlook, whatif_json(fleet.cycle.world, WhatIf(without=["eu"]), {}, ANY_OBSERVER)),
+            console,
+            ["eu"],
         )
     assert "Would DNS leave eu? yes, if the load balancer stops responding or gives errors" in output.get()
     fleet.kill("eu")

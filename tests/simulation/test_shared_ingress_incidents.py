@@ -5,10 +5,12 @@ import pytest
 from msgspec.structs import replace
 from rich.console import Console
 
+from gtm.api.decoding import decode
 from gtm.api.handlers.fleet import WhatIf
 from gtm.cli.render.forecasts import show_whole_forecast
 from gtm.manager.outputs.local_answers import LocalCheckResults, narrow_plan
 from gtm.model.ids import ServiceKey
+from gtm.model.outlook import Outlook
 from gtm.model.report import ClusterProfile, LocalityHealth
 from gtm.model.vote import AddressVote
 from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER
@@ -142,7 +144,7 @@ def whatif_output(fleet):
         whatif_json(fleet.cycle.world, WhatIf(without=["eu"]), {}, ANY_OBSERVER),
     )
     with console.capture() as output:
-        show_whole_forecast(forecast, console, ["eu"])
+        show_whole_forecast(decode(Outlook, forecast), console, ["eu"])
     return output.get()
 
 

@@ -14,7 +14,7 @@ from gtm.api.handlers.changes import ReasonedRequest
 from gtm.api.http.pagination import PAGE_PARAMETERS, Page, Pager
 from gtm.api.http.route import REASON, REASON_IF_FORCED, JsonSchema
 from gtm.api.roles import Caller, Role, namespace_error
-from gtm.api.schemas.forecasts import DrillForecast, DrillWhole
+from gtm.api.schemas.drills import DrillForecast, DrillWhole
 from gtm.api.schemas.responses import Answered, Drills, Entered, Removed
 from gtm.control.api_backend import ApiBackend
 from gtm.control.drills import history

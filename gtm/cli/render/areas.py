@@ -2,9 +2,7 @@
 """Merges the table rows of built-in client areas, of which there are dozens."""
 
 from collections.abc import Callable, Hashable, Iterable, Sequence
-from itertools import takewhile
 
-from gtm.cli.watch import Row
 from gtm.model.geography.areas import AREA_NAMES, UNLOCATED, area_of_locality
 
 _MAX_NAMED = 3
@@ -33,18 +31,3 @@ def name_sources(sources: Sequence[str], *, abbreviate: bool = True) -> str:
     if abbreviate and len(names) > _MAX_NAMED:
         return f"{_PREFIX}{', '.join(names[:_MAX_NAMED])} and {len(names) - _MAX_NAMED} more"
     return _PREFIX + ", ".join(names)
-
-
-def merge_area_rows(rows: Iterable[Row], *columns: str) -> list[Row]:
-    """Merge the rows of areas that agree in `columns`. Fallbacks are kept as far as all of them agree."""
-    merged = []
-    for group in group_areas(
-        rows, lambda row: row["source"], lambda row: str([row[name] for name in columns])
-    ):
-        row = group[0] | {"source": name_sources([row["source"] for row in group])}
-        if any(other.get("fallbacks") != row.get("fallbacks") for other in group):
-            places = zip(*(other["fallbacks"] for other in group), strict=False)
-            shared = takewhile(lambda names: len(set(names)) == 1, places)
-            row["fallbacks"] = [*(names[0] for names in shared), "(by area)"]
-        merged.append(row)
-    return merged

@@ -16,7 +16,8 @@ from gtm.control.writes.running_processes import unreadable_fields
 from gtm.drill import safety_checks
 from gtm.drill.clients.probed_services import describe_unrequested_hosts, probed_services
 from gtm.drill.evidence.measurability import check_expectations
-from gtm.drill.forecast import Forecast, drill_baseline, forecast_from, serving_clusters
+from gtm.drill.expected_effect import Forecast
+from gtm.drill.forecast import drill_baseline, forecast_from, serving_clusters
 from gtm.drill.records import DrillScope
 from gtm.drill.scenarios.limits import scenario_limits
 from gtm.model.document import DrillPlanSpec

@@ -6,7 +6,6 @@ Such a drill stores no later measurement, so the verdict comes from the current 
 
 import asyncio
 from collections.abc import Collection
-from typing import Literal
 
 import msgspec
 
@@ -14,9 +13,9 @@ from gtm.control.drills.history import running_drill_id
 from gtm.control.drills.scope import stored_services
 from gtm.control.manager import Manager
 from gtm.control.views.fleet import ApiJsonObject
-from gtm.drill.records import DRILL_TTL_S, State
+from gtm.drill.records import DRILL_TTL_S, RoutingAfterDrill, State
 from gtm.drill.report.result import Outcome
-from gtm.model.ids import Sentence, ServiceKey
+from gtm.model.ids import ServiceKey
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.reason import Reason
 from gtm.model.world import World
@@ -44,15 +43,6 @@ _UNAFFECTED = frozenset(
     }
 )
 """The reasons that follow from configuration and demand. Any other reason counts as not back."""
-
-
-class RoutingAfterDrill(msgspec.Struct, frozen=True):
-    """Whether routing is back after a drill."""
-
-    state: Literal["back", "not-back", "unknown"]
-    """The verdict."""
-    text: Sentence
-    """The verdict and its cause, as a sentence."""
 
 
 async def read_routing_after(manager: Manager, drill: ApiJsonObject) -> RoutingAfterDrill | None:

@@ -4,7 +4,8 @@
 from msgspec.structs import replace
 
 from gtm.drill.clients.probed_services import probed_services
-from gtm.drill.forecast import Forecast, drill_baseline
+from gtm.drill.expected_effect import Forecast
+from gtm.drill.forecast import drill_baseline
 from gtm.drill.records import DrillScope
 from gtm.incidents.wording import services_in
 from gtm.model.document import DrillPlanSpec

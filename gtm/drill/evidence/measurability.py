@@ -31,7 +31,7 @@ from gtm.model.document.drill_plan import (
 from gtm.model.plan import RoutingPlan
 
 if TYPE_CHECKING:  # The runner imports this module, and must not load the planner.
-    from gtm.drill.forecast import Forecast
+    from gtm.drill.expected_effect import Forecast
 
 _SPARE_HOLD_S = 10
 """The hold to suggest beyond the TTL, which leaves time to see that clients stay away."""

@@ -28,7 +28,7 @@ _SharesByLabel = Mapping[str, Mapping[str, int]]
 
 
 class ExpectedMoves(msgspec.Struct, frozen=True):
-    """The fields of `gtm.drill.forecast.Forecast` that the verdict needs."""
+    """The fields of `gtm.drill.expected_effect.Forecast` that the verdict needs."""
 
     moves: dict[str, ServiceMove]
     moved_services: tuple[str, ...]

@@ -8,11 +8,12 @@ immediately. A caller that forces an override must record the reason.
 from collections.abc import Iterator, Sequence
 
 from gtm.health.overrides import is_unexpired
+from gtm.model.outlook import ShareChange
 from gtm.model.override import DRILL_PREFIX, ClearedOverrides, Override
 from gtm.model.syntax.humanize import humanize_duration
 from gtm.model.syntax.quantity import render_duration
 from gtm.model.world import World
-from gtm.routing.simulation.plan_diff import ShareChange, compare_worlds
+from gtm.routing.simulation.plan_diff import compare_worlds
 from gtm.routing.simulation.scenarios import settle_ledgers, with_only_override_changes
 
 OverrideWaitByService = dict[str, tuple[float, str]]

@@ -13,6 +13,7 @@ import msgspec
 from gtm.health.fleet import view_fleet
 from gtm.health.rotation_status import AccessPath
 from gtm.model.ids import RequestsPerSecond, ServiceName
+from gtm.model.outlook import LoadChange
 from gtm.model.plan import Liveness, Route, RoutingPlan, SourceKind
 from gtm.model.reason import Reason
 from gtm.model.world import World
@@ -31,21 +32,6 @@ class ClusterLoad(msgspec.Struct, frozen=True, kw_only=True):
     load: RequestsPerSecond
     limit: RequestsPerSecond
     capacity: RequestsPerSecond
-
-
-class LoadChange(msgspec.Struct, frozen=True, kw_only=True):
-    """One cluster's load of one service in requests per second."""
-
-    service: ServiceName
-    """The service, as `namespace/name`."""
-    cluster: str
-    """The cluster."""
-    before: RequestsPerSecond
-    """The current load."""
-    after: RequestsPerSecond
-    """The load after the change."""
-    limit: RequestsPerSecond
-    """The highest load that the planner aims for in this cluster, after the change."""
 
 
 class PlannedServiceLoad(msgspec.Struct, frozen=True, kw_only=True):

@@ -14,12 +14,10 @@ import msgspec
 from msgspec.structs import asdict
 
 from gtm.health.fleet import view_fleet
-from gtm.model.forecast_verdict import ForecastVerdict
-from gtm.model.ids import RequestsPerSecond, Sentence, ServiceName
+from gtm.model.ids import ServiceName
 from gtm.model.impact import Impact, Moved, StaleAnswers
+from gtm.model.outlook import AddressChange, Comparison, Outlook
 from gtm.model.plan import Route, RoutingPlan, SourceKind
-from gtm.model.readiness import NeededRecovery
-from gtm.model.route_outcome import RouteOutcome
 from gtm.model.world import World
 from gtm.policy.costs.distance import RegionPairLookup, TrafficSource, round_trip_ms, traffic_sources
 from gtm.routing.answered_addresses import answered_targets
@@ -29,8 +27,6 @@ from gtm.routing.inputs.demand import CLUSTER, demand_of, offered_load
 from gtm.routing.simulation.cluster_load import lost_clusters_of
 from gtm.routing.simulation.failed_links import failed_link_outcomes
 from gtm.routing.simulation.plan_diff import (
-    ClusterTotal,
-    Comparison,
     PlanComparisonBaseline,
     compare_with_baseline,
     comparison_baseline,
@@ -43,63 +39,6 @@ LIMIT_TOLERANCE = 1.02
 """Shares are whole percentages, so a load may slightly exceed its planned limit."""
 GIGABYTE_KB = 1e6
 HOUR_S = 3600
-
-
-class AddressChange(msgspec.Struct, frozen=True, kw_only=True):
-    """The addresses and CNAMEs of targets that leave or enter a service's DNS answers."""
-
-    service: ServiceName
-    """The service, as `namespace/name`."""
-    removed: tuple[str, ...]
-    """The ones that DNS would stop returning."""
-    added: tuple[str, ...]
-    """The ones that DNS would start returning."""
-
-
-class Outlook(Comparison, frozen=True, kw_only=True):
-    """The differences between the current and the forecast plan, and their impact."""
-
-    impact: Impact
-    undetected: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
-    """One sentence for each service that would keep a lost cluster in its DNS answers."""
-    assumption: str | msgspec.UnsetType = msgspec.UNSET
-    """The condition on which the other services leave a lost cluster. Absent if there is none."""
-    unchecked_hosts: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
-    """One sentence for each host that gtm cannot check in a lost cluster. Absent if there are none."""
-    addresses: tuple[AddressChange, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The changes to the answers of services with targets. Absent if there are none."""
-    recoveries: tuple[NeededRecovery, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The recovery plans to run. `outcomes` and `unserved` omit the services of those that are ready."""
-    bound: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
-    """One sentence for each service that is bound to a lost or drained cluster. `outcomes`, `unserved` and
-    `undetected` omit those that are lost with it."""
-    verdict: ForecastVerdict | msgspec.UnsetType = msgspec.UNSET
-    """Whether the fleet can take the loss or the change."""
-
-
-class Loss(msgspec.Struct, frozen=True, kw_only=True):
-    """The forecast for one of several simulated failures, without per-service details."""
-
-    verdict: ForecastVerdict
-    outcomes: tuple[Sentence, ...]
-    """One sentence for each route that would be in panic or have no healthy cluster."""
-    totals: tuple[ClusterTotal, ...]
-    unserved: dict[ServiceName, RequestsPerSecond]
-    """Requests per second beyond all capacity after the change, by service."""
-    impact: Impact
-    undetected: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
-    """One sentence for each service that would keep a lost cluster in its DNS answers."""
-    assumption: str | msgspec.UnsetType = msgspec.UNSET
-    """The condition on which the other services leave a lost cluster. Absent if there is none."""
-    unchecked_hosts: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
-    """One sentence for each host that gtm cannot check in a lost cluster. Absent if there are none."""
-    recoveries: tuple[NeededRecovery, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The recovery plans to run. `outcomes` and `unserved` omit the services of those that are ready."""
-    bound: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
-    """One sentence for each service that is bound to a lost or drained cluster. `outcomes`, `unserved` and
-    `undetected` omit those that are lost with it."""
-    route_outcomes: tuple[RouteOutcome, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The routes that `outcomes` describes, in the same order. Absent if there are none."""
 
 
 class _LatencyAndEgressTotals(NamedTuple):

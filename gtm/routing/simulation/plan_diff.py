@@ -4,79 +4,20 @@
 `replan` reuses unchanged objects between plans, so the comparison skips them.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from typing import Self
 
-import msgspec
 from msgspec.structs import replace
 
-from gtm.model.ids import RequestsPerSecond, Sentence, ServiceName, SourceName, WholePercent
+from gtm.model.ids import ServiceName
+from gtm.model.outlook import ClusterTotal, Comparison, LoadChange, ShareChange
 from gtm.model.plan import Route, RoutingPlan, ServicePlan, SourceKind
 from gtm.model.reason import Reason
-from gtm.model.route_outcome import RouteOutcome, RouteOutcomeKind, stored_outcomes
+from gtm.model.route_outcome import RouteOutcome, RouteOutcomeKind
 from gtm.model.world import World
 from gtm.routing.compute import replan
 from gtm.routing.inputs.demand import demand_of
-from gtm.routing.simulation.cluster_load import LoadChange, PlanWithLoads, load_changes, plan_loads
-
-
-class ShareChange(msgspec.Struct, frozen=True, kw_only=True):
-    """One cluster's share of one source's demand, in percent, before and after."""
-
-    service: ServiceName
-    """The service, as `namespace/name`."""
-    source: SourceName
-    """The source of the demand: `clients:<locality>` or `cluster:<name>`."""
-    cluster: str
-    """The cluster."""
-    before: WholePercent
-    """The current percentage."""
-    after: WholePercent
-    """The percentage after the change."""
-
-
-class ClusterTotal(msgspec.Struct, frozen=True, kw_only=True):
-    """One cluster's load in requests per second, summed over all services."""
-
-    cluster: str
-    """The cluster."""
-    before: RequestsPerSecond
-    """The current load."""
-    after: RequestsPerSecond
-    """The load after the change."""
-    limit: RequestsPerSecond
-    """The sum of its services' limits, after the change."""
-
-
-class Comparison(msgspec.Struct, frozen=True, kw_only=True):
-    """The differences between two plans. Loads cover only services with known demand and capacity."""
-
-    shares: tuple[ShareChange, ...] = ()
-    """Shares that change."""
-    outcomes: tuple[Sentence, ...] = ()
-    """One sentence for each route that would be in panic or have no healthy cluster."""
-    loads: tuple[LoadChange, ...] = ()
-    """The load of each service in each cluster, including unchanged loads."""
-    totals: tuple[ClusterTotal, ...] = ()
-    """The total load of each cluster."""
-    unserved: dict[ServiceName, RequestsPerSecond] = {}
-    """Requests per second beyond all capacity after the change, by service."""
-    route_outcomes: tuple[RouteOutcome, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The routes that `outcomes` describes, in the same order. Absent if there are none."""
-
-    @property
-    def is_empty(self) -> bool:
-        return not self.shares and not self.outcomes
-
-    @property
-    def failing_routes(self) -> Sequence[RouteOutcome]:
-        return stored_outcomes(self.route_outcomes or (), self.outcomes)
-
-    def with_outcomes(self, outcomes: Iterable[RouteOutcome]) -> Self:
-        """Replace the outcomes and their sentences together."""
-        routes = tuple(outcomes)
-        return replace(self, outcomes=tuple(map(str, routes)), route_outcomes=routes or msgspec.UNSET)
+from gtm.routing.simulation.cluster_load import PlanWithLoads, load_changes, plan_loads
 
 
 @dataclass(frozen=True, slots=True)

@@ -13,13 +13,13 @@ from gtm.health.fleet import view_fleet
 from gtm.health.target_quorum import target_voters
 from gtm.model.forecast_verdict import ForecastResult, ForecastVerdict
 from gtm.model.ids import ServiceKey
+from gtm.model.outlook import Comparison, Outlook
 from gtm.model.plan import Liveness, RoutingPlan
 from gtm.model.world import World
 from gtm.routing.inputs.cluster_limits import CeilingQuantity, ceiling_use_per_request, ceilings_of
 from gtm.routing.inputs.demand import CLUSTER, demand_of, offered_load
 from gtm.routing.simulation.cluster_load import lost_clusters_of
-from gtm.routing.simulation.impact import LIMIT_TOLERANCE, Outlook
-from gtm.routing.simulation.plan_diff import Comparison
+from gtm.routing.simulation.impact import LIMIT_TOLERANCE
 from gtm.routing.target_status import doubtful_targets
 
 NEARLY_FULL = 0.9

@@ -4,14 +4,16 @@
 import io
 import re
 
-import msgspec
+from msgspec import UNSET
+from msgspec.structs import replace
 from rich.console import Console
 
-from gtm.cli.render.areas import merge_area_rows
 from gtm.cli.render.explanation import print_explanation
-from gtm.cli.render.forecasts import problems_of, show_shares
-from gtm.control.views.fleet import service_views, to_json_value
+from gtm.cli.render.forecasts import show_shares, traffic_problems_of
+from gtm.cli.render.services import merge_area_rows
+from gtm.control.views.fleet import service_views
 from gtm.model.geography.areas import AREA_NAMES
+from gtm.model.impact import Impact, Moved
 from gtm.policy.analysis.rules import analyze
 from gtm.routing.compute import compute_plan
 from gtm.routing.explain import explain_service
@@ -24,7 +26,7 @@ WORLD = fleet(regional_service(CLOUD_REGIONS), area_map())
 
 def printed(show, value):
     output = io.StringIO()
-    show(msgspec.to_builtins(value), Console(file=output, width=1000, color_system=None))
+    show(value, Console(file=output, width=1000, color_system=None))
     return output.getvalue()
 
 
@@ -46,17 +48,15 @@ def test_an_explanation_of_targets_uses_plain_words():
 
 
 def test_service_rows_are_merged_by_split_and_keep_only_shared_fallbacks():
-    rows = to_json_value(service_views(compute_plan(WORLD)[0]))
-    merged = merge_area_rows(rows, "service", "targets")
+    rows = service_views(compute_plan(WORLD)[0])
+    merged = merge_area_rows(rows)
     assert len(merged) == 4
-    assert next(row["fallbacks"] for row in merged if row["targets"] == {"eu-central-1": 100}) == [
-        "(by area)"
-    ]
+    assert next(row.fallbacks for row in merged if row.targets == {"eu-central-1": 100}) == ["(by area)"]
 
 
 def test_listed_localities_keep_their_own_rows():
-    rows = to_json_value(service_views(compute_plan(fleet(regional_service(), client_map()))[0]))
-    assert merge_area_rows(rows, "service", "targets") == rows
+    rows = service_views(compute_plan(fleet(regional_service(), client_map()))[0])
+    assert merge_area_rows(rows) == rows
 
 
 def test_a_forecast_has_one_row_for_each_change():
@@ -67,11 +67,12 @@ def test_a_forecast_has_one_row_for_each_change():
 def test_an_outage_of_all_areas_is_one_problem():
     world = fleet(regional_service(CLOUD_REGIONS, {"allDown": "noData"}), area_map())
     down = voted(world, results("192.0.2.1", "192.0.2.2", "192.0.2.3", passing=()))
-    changes = msgspec.to_builtins(compare_plans(compute_plan(world)[0], compute_plan(down)[0]))
-    ((_, problem),) = problems_of(changes, {"over_limit": []})
+    changes = compare_plans(compute_plan(world)[0], compute_plan(down)[0])
+    impact = Impact(moved=Moved(percent=100))
+    ((_, problem),) = traffic_problems_of(changes, impact)
     assert problem.startswith("shop/web from clients:all areas and unlocated: no cluster is in rotation")
-    del changes["route_outcomes"]  # An older manager sends only the sentences.
-    assert problems_of(changes, {"over_limit": []}) == [("no target", problem)]
+    changes = replace(changes, route_outcomes=UNSET)  # An older manager sends only the sentences.
+    assert traffic_problems_of(changes, impact) == [("no target", problem)]
 
 
 def test_a_capacity_without_measured_demand_is_reported():

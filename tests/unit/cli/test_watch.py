@@ -9,9 +9,11 @@ import pytest
 from msgspec.structs import replace
 from rich.console import Console
 
+from gtm.api.decoding import decode
 from gtm.api.schemas.fleet import Digests, Status
-from gtm.cli.commands.inspect.status import _fetch_services, _print_services, _print_status, _print_witnesses
-from gtm.cli.watch import changed_lines, cluster_lines, service_lines, status_lines
+from gtm.cli.commands.inspect.status import _fetch_services, _print_status, _print_witnesses
+from gtm.cli.render.services import NotedServiceRow, print_services, service_lines
+from gtm.cli.watch import changed_lines, cluster_lines, status_lines
 from gtm.control.views import fleet
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.view_rows import GatewayRow
@@ -21,6 +23,7 @@ from tests.simulation.scripted import ScriptedFleet
 WORLD = ScriptedFleet({"eu": "eu", "us": "us"}, {"m1": ("s1", "eu")}).world
 PLAN = compute_plan(WORLD)[0]
 SERVICES = msgspec.to_builtins(fleet.service_views(PLAN))
+SERVICE_ROWS = decode(list[NotedServiceRow], SERVICES)
 SILENT = Incident(
     id="agent-silent/eu", kind="agent-silent", severity=IncidentSeverity.WARNING, summary="eu: silent"
 )
@@ -67,7 +70,7 @@ def test_each_change_is_one_line(status: Status) -> None:
     assert "endpoints 1/" in changed
     assert gone == "gone: ! agent-silent/eu"
     assert len(cluster_lines(status.clusters)) == 2
-    assert all(" from " in name for name in service_lines(SERVICES))
+    assert all(" from " in name for name in service_lines(SERVICE_ROWS))
 
 
 @pytest.mark.parametrize("columns", [40, 80])
@@ -75,7 +78,7 @@ def test_no_word_is_folded_in_a_narrow_terminal(status: Status, columns: int) ->
     console = Console(file=io.StringIO(), width=columns, highlight=False, markup=False, emoji=False)
     _print_status(status, console)
     _print_witnesses(status.witnesses, console)
-    _print_services(SERVICES, console)
+    print_services(SERVICE_ROWS, console)
     assert isinstance(console.file, io.StringIO)
     text = console.file.getvalue()
     assert max(len(line.rstrip()) for line in text.splitlines()) <= columns
@@ -101,10 +104,10 @@ async def test_services_mark_old_data_and_sources_that_may_not_follow_the_plan(
     async def get(path):
         return {"services": SERVICES, "clusters": [eu | changes, us]}[path]
 
-    rows = await _fetch_services(SimpleNamespace(get=get), "")
+    rows = decode(list[NotedServiceRow], await _fetch_services(SimpleNamespace(get=get), ""))
     lines = service_lines(rows)
     assert {name.split()[-1] for name, text in lines.items() if text.endswith(")")} == marked
     assert note in " ".join(lines.values())
     console = Console(file=io.StringIO(), width=columns)
-    _print_services(rows, console)
+    print_services(rows, console)
     assert note in " ".join(console.file.getvalue().split())

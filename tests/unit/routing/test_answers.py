@@ -6,6 +6,7 @@ import pytest
 
 from gtm.model.document import CapacityPart, Routing
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss
+from gtm.model.outlook import ShareChange
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
 from gtm.model.plan import Source
@@ -14,7 +15,7 @@ from gtm.model.world import World
 from gtm.routing.compute import compute_plan, replan
 from gtm.routing.explain import GATEWAY_FACTOR, GATEWAY_PANIC_PERCENT, explain_service
 from gtm.routing.guards.overrides import check_override
-from gtm.routing.simulation.plan_diff import ShareChange, compare_plans, compare_worlds
+from gtm.routing.simulation.plan_diff import compare_plans, compare_worlds
 from gtm.routing.simulation.scenarios import (
     failure_combinations,
     with_demand,

@@ -11,6 +11,7 @@ from gtm.incidents.compute import compute_incidents
 from gtm.incidents.failed_links import failed_link_incidents
 from gtm.model.document import Routing
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss, Withdrawal
+from gtm.model.outlook import Comparison
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
 from gtm.model.recovery_run import RecoveryState, RecoveryStep
@@ -24,7 +25,6 @@ from gtm.recovery.plans.run.transition import Evidence
 from gtm.routing.compute import compute_plan
 from gtm.routing.explain import explain_service
 from gtm.routing.guards.overrides import check_override
-from gtm.routing.simulation.plan_diff import Comparison
 from gtm.store import codec, keys
 from tests.support import standby_fleet
 from tests.support.failed_links import with_failed_links

@@ -6,6 +6,8 @@ from urllib.parse import quote
 
 import typer
 
+from gtm.api.decoding import decode
+from gtm.api.schemas.responses import Drills, Removed
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, break_glass_command, show_line
 from gtm.model.errors import ConfigError
 
@@ -19,7 +21,7 @@ async def abort(access: ApiAccess, reason: ReasonOption = "", output: OutputOpti
     Example: gtm drill abort --reason "customers complain"
     """
     async with access.connect() as client:
-        running = (await client.get("drills"))["running"]
+        running = decode(Drills, await client.get("drills")).running
         if not running:
             raise ConfigError(["no drill is running; see `gtm drill history`"])
         response = await client.post(f"drills/{running}/abort", {"reason": reason})
@@ -54,7 +56,7 @@ async def panic_stop(
     """
     async with access.connect() as client:
         response = await client.post("drills/stop", {"reason": reason})
-    ended = ", ".join(response["removed"]) or "none"
+    ended = ", ".join(decode(Removed, response).removed) or "none"
     show_line(response, output, f"drills are stopped; overrides ended: {ended}")
 
 

@@ -13,8 +13,9 @@ from rich.console import Console
 from rich.text import Text
 
 from gtm.api.client import ApiClient
+from gtm.api.decoding import decode
+from gtm.api.schemas.responses import DrillRow, Drills
 from gtm.cli.output import EXIT_FAILED, ApiAccess, Output, OutputOption, api_command, emit, make_table, show
-from gtm.cli.watch import Row
 from gtm.drill.report import compare as report_compare
 from gtm.drill.report.html import page
 from gtm.drill.report.markdown_junit import junit, markdown
@@ -22,6 +23,7 @@ from gtm.drill.report.redaction import with_redacted_scenario
 from gtm.drill.report.result import Outcome, Report
 from gtm.drill.report.summary import UNKNOWN, caveats, opening_sentences, verdict_line, verdict_note
 from gtm.model.errors import ConfigError
+lazy from gtm.api.schemas.drills import DrillWhole
 lazy from gtm.drill.schedule import next_run
 lazy from gtm.model.document.drill_plan import DrillPlan, SchedulePart
 
@@ -63,25 +65,22 @@ async def status(access: ApiAccess, output: OutputOption = Output.TABLE) -> None
     Example: gtm drill status
     """
     async with access.connect() as client:
-        overview = await client.get("drills")
-        running = await client.get(f"drills/{overview['running']}") if overview["running"] else None
+        overview = decode(Drills, await client.get("drills"))
+        response = await client.get(f"drills/{overview.running}") if overview.running else None
 
     def print_table(console: Console) -> None:
-        if overview["stopped"]:
-            console.print(overview["stopped"])
-        if running is None:
+        if overview.stopped:
+            console.print(overview.stopped)
+        if response is None:
             console.print("no drill is running")
             return
-        state = running["state"]
-        console.print(f"{state['id']} by {state['owner']}: {state['title']} (phase {state['phase']})")
-        for event in state["events"]:
-            console.print(f"{event['at_s']:6.1f} s  {event['what']}")
+        state = decode(DrillWhole, response).state
+        console.print(f"{state.id} by {state.owner}: {state.title} (phase {state.phase})")
+        for event in state.events:
+            console.print(f"{event.at_s:6.1f} s  {event.what}")
 
-    show(
-        {"stopped": overview["stopped"], "running": running and with_redacted_scenario(running["state"])},
-        output,
-        print_table,
-    )
+    running = response and with_redacted_scenario(response["state"])
+    show({"stopped": overview.stopped, "running": running}, output, print_table)
 
 
 @api_command
@@ -93,22 +92,23 @@ async def history(access: ApiAccess, output: OutputOption = Output.TABLE) -> Non
     Example: gtm drill history
     """
     async with access.connect() as client:
-        overview = await client.get("drills")
+        response = await client.get("drills")
+    overview = decode(Drills, response)
 
     def print_table(console: Console) -> None:
         table = make_table("drill", "title", "owner", "outcome", "moved", "restored")
-        for row in overview["drills"]:
-            missing = "-" if row["outcome"] in {"running", Outcome.REFUSED} else UNKNOWN
+        for row in overview.drills:
+            missing = "-" if row.outcome in {"running", Outcome.REFUSED} else UNKNOWN
             times = (
-                missing if row[key] is None else f"{row[key]:.1f} s" for key in ("moved_s", "restored_s")
+                missing if time_s is None else f"{time_s:.1f} s" for time_s in (row.moved_s, row.restored_s)
             )
-            table.add_row(row["id"], row["title"], row["owner"], row["outcome"], *times)
-        console.print(table if overview["drills"] else "no drill has run yet")
-        for error in overview["faults"]:
+            table.add_row(row.id, row.title, row.owner, row.outcome, *times)
+        console.print(table if overview.drills else "no drill has run yet")
+        for error in overview.faults:
             console.print(f"! {error}")
 
-    show(overview, output, print_table)
-    if overview["faults"]:
+    show(response, output, print_table)
+    if overview.faults:
         raise typer.Exit(EXIT_FAILED)
 
 
@@ -121,7 +121,7 @@ async def schedule(access: ApiAccess, output: OutputOption = Output.TABLE) -> No
     Example: gtm drill schedule
     """
     async with access.connect() as client:
-        drills = (await client.get("drills"))["drills"]
+        drills = decode(Drills, await client.get("drills")).drills
         plans = map(DrillPlan.model_validate, await client.get("documents", kind="DrillPlan"))
     rows = [_schedule_row(plan, plan.spec.schedule, drills) for plan in plans if plan.spec.schedule]
 
@@ -135,19 +135,17 @@ async def schedule(access: ApiAccess, output: OutputOption = Output.TABLE) -> No
     show(rows, output, print_table)
 
 
-def _schedule_row(plan: DrillPlan, schedule: SchedulePart, drills: Sequence[Row]) -> Row:
+def _schedule_row(plan: DrillPlan, schedule: SchedulePart, drills: Sequence[DrillRow]) -> dict[str, str]:
     """Return a plan's next run and last outcome. `drills` must be sorted newest first."""
-    last_drill = next((row for row in drills if row["plan"] == plan.metadata.name), None)
-    last_day = dt.datetime.fromtimestamp(last_drill["wall_time_s"], dt.UTC).date() if last_drill else None
+    last_drill = next((row for row in drills if row.plan == plan.metadata.name), None)
+    last_day = dt.datetime.fromtimestamp(last_drill.wall_time_s, dt.UTC).date() if last_drill else None
     # A rejected drill is retried on the same day.
-    due = next_run(
-        schedule, dt.datetime.now(dt.UTC), last_day if last_drill and last_drill["phase"] else None
-    )
+    due = next_run(schedule, dt.datetime.now(dt.UTC), last_day if last_drill and last_drill.phase else None)
     return {
         "plan": plan.metadata.name,
         "title": plan.spec.title,
         "next": due.strftime("%Y-%m-%d %H:%M UTC") if due else "",
-        "last": last_drill["outcome"] if last_drill else "",
+        "last": last_drill.outcome if last_drill else "",
         "last_day": last_day.isoformat() if last_day else "",
     }
 
@@ -224,19 +222,18 @@ async def compare(
 async def _fetch_report(client: ApiClient, drill_id: str) -> Report:
     """Fetch a drill's report. Raises ConfigError if it has none."""
     if drill_id == "latest":
-        rows: list[Row] = (await client.get("drills"))["drills"]
-        finished = [row["id"] for row in rows if row["phase"] == "over"]
+        rows = decode(Drills, await client.get("drills")).drills
+        finished = [row.id for row in rows if row.phase == "over"]
         if not finished:
             raise ConfigError(["latest: no drill has finished yet; see `gtm drill history`"])
         drill_id = finished[0]
-    response = await client.get(f"drills/{quote(drill_id, safe='')}")
-    report_json = response["report"]
-    state = response["state"]
-    if report_json is None and not state["phase"]:
-        raise ConfigError([f"{drill_id}: never began: {state['events'][0]['what']}"])
-    if report_json is None and state["phase"] == "over" and state["events"]:
+    drill = decode(DrillWhole, await client.get(f"drills/{quote(drill_id, safe='')}"))
+    report_json, state = drill.report, drill.state
+    if report_json is None and not state.phase:
+        raise ConfigError([f"{drill_id}: never began: {state.events[0].what}"])
+    if report_json is None and state.phase == "over" and state.events:
         # Only a peer ends a drill without a report. Its one event names the node that ran the drill.
-        raise ConfigError([f"{drill_id}: has no report here: {state['events'][0]['what']}"])
+        raise ConfigError([f"{drill_id}: has no report here: {state.events[0].what}"])
     if report_json is None:
         raise ConfigError([f"{drill_id}: has no report; see `gtm drill history`"])
     # A report that an earlier release stored may still have secrets.

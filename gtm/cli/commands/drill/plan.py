@@ -3,15 +3,16 @@
 
 import datetime as dt
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Annotated
 
-import msgspec
 import typer
 from rich.console import Console
 from rich.text import Text
 
 from gtm.api.client import ApiClient
+from gtm.api.decoding import decode
 from gtm.cli.commands.drill.source import (
     AllowUnprobedOption,
     BodiesOption,
@@ -28,7 +29,7 @@ from gtm.cli.commands.drill.source import (
     require_one_source,
     require_secrets_dir,
 )
-from gtm.cli.commands.drill.survivors import probe_survivors, show_survivors
+from gtm.cli.commands.drill.survivors import show_survivors
 from gtm.cli.output import (
     EXIT_REFUSED,
     ApiAccess,
@@ -43,18 +44,19 @@ from gtm.cli.output import (
     sync_command,
 )
 from gtm.cli.render.areas import name_sources
-from gtm.cli.render.forecasts import problems_of, show_impact, show_loads, show_problems, show_shares
-from gtm.cli.watch import Row
+from gtm.cli.render.forecasts import show_impact, show_loads, show_problems, show_shares, traffic_problems_of
 from gtm.drill.report.redaction import with_redacted_scenario
 from gtm.lab.context import LabContext, read_context
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.encoding import decode_text
 from gtm.settings.yaml_writer import dump_yaml
+lazy from gtm.api.schemas.drills import DrillForecast
+lazy from gtm.drill.clients.survivors import SurvivorResult, try_survivors
 lazy from gtm.drill.manager_api import DrillFleetStatus
-lazy from gtm.drill.records import DrillScope
 lazy from gtm.drill.scenarios.chaos_toolkit import write_experiment
 lazy from gtm.drill.scenarios.parser import check_schedule_dates, read_drill_scenario
 lazy from gtm.model.document import DrillPlan, DrillPlanSpec
+lazy from gtm.model.document.drill_recovery import RecoveryFault
 
 if TYPE_CHECKING:
     from gtm.drill.scenarios.parser import ParsedScenario
@@ -85,7 +87,7 @@ def load_scenario_file(path: Path) -> tuple[str, ParsedScenario]:
     return text, parsed
 
 
-def scenario_fields(file_or_plan_name: str) -> Row:
+def scenario_fields(file_or_plan_name: str) -> dict[str, str]:
     """Return the request fields for a scenario: a file's text or a DrillPlan's name."""
     path = Path(file_or_plan_name)
     if (
@@ -181,7 +183,7 @@ async def plan(
         raise ConfigError(["--print-scenario: requires --without, and cannot be combined with --probe"])
     async with access.connect() as client:
         if without:
-            fields: Row = {"text": await build_scenario(client, without, services or (), urls or (), flags)}
+            fields = {"text": await build_scenario(client, without, services or (), urls or (), flags)}
         else:
             fields = scenario_fields(scenario)
         if print_scenario:
@@ -189,18 +191,26 @@ async def plan(
             return
         is_lab = lab_of(resolve_identity_dir(access.identity)) is not None
         response = await client.post("drills/forecast", {**fields, "lab": is_lab})
-        response["refusals"] += _blocking_alerts(response, await client.get("status"), is_lab=is_lab)
+        status = decode(DrillFleetStatus, await client.get("status"))
+        response["refusals"] += _blocking_alerts(decode(DrillForecast, response), status, is_lab=is_lab)
         if probe and "plan" in fields:
             response["scenario"] |= await _stored_probes(client, fields["plan"])
+    drill = decode(DrillForecast, response)
+    survivors = None
     if probe:
-        require_secrets_dir(response["scenario"], secrets_dir)
-        response["survivors"] = await probe_survivors(response, secrets_dir)
-    show(with_redacted_scenario(response), output, lambda console: show_drill_forecast(response, console))
-    if response["refusals"] or _has_failed_survivor(response):
+        spec = DrillPlanSpec.model_validate(drill.scenario)
+        require_secrets_dir(spec, secrets_dir)
+        response["survivors"] = survivors = await try_survivors(spec, drill.clients, secrets_dir)
+    show(
+        with_redacted_scenario(response),
+        output,
+        lambda console: show_drill_forecast(drill, console, survivors),
+    )
+    if drill.refusals or _has_failed(survivors):
         raise typer.Exit(EXIT_REFUSED)
 
 
-async def _stored_probes(client: ApiClient, name: str) -> Row:
+async def _stored_probes(client: ApiClient, name: str) -> dict[str, object]:
     """Return a DrillPlan's probes, because a viewer's forecast redacts their headers."""
     rows = await client.get("documents", kind="DrillPlan", name=name)
     if not rows:
@@ -209,50 +219,51 @@ async def _stored_probes(client: ApiClient, name: str) -> Row:
     return spec.model_dump(mode="json", by_alias=True, exclude_none=True, include={"steady_state_hypothesis"})
 
 
-def _blocking_alerts(response: Row, fleet_status: Row, *, is_lab: bool) -> list[str]:
+def _blocking_alerts(drill: DrillForecast, status: DrillFleetStatus, *, is_lab: bool) -> list[str]:
     """Return the alerts that would keep the drill from reaching its steady state."""
-    status = msgspec.convert(fleet_status, type=DrillFleetStatus)
-    scope = msgspec.convert(response.get("scope"), type=DrillScope | None)
-    status = status.without(status.unrelated_incidents(scope))
-    accepted = status.accepted_incidents(DrillPlanSpec.model_validate(response["scenario"]), is_lab=is_lab)
+    status = status.without(status.unrelated_incidents(drill.scope))
+    accepted = status.accepted_incidents(DrillPlanSpec.model_validate(drill.scenario), is_lab=is_lab)
     return [f"an incident: {alert}" for alert, _ in status.blocking_alerts(accepted)]
 
 
-def show_drill_forecast(response: Row, console: Console) -> None:
-    """Print a drill's forecast in 80 columns."""
-    forecast = response["forecast"]
-    console.print(Text(response["scenario"]["title"], style="bold"))
-    fault = response["scenario"]["method"][0]["provider"]
-    if fault["fault"] == "recovery" and "to" in fault:
-        console.print(f"Runs {fault['plan']} to {fault['to']} and back. Each switchover interrupts writes.")
+def show_drill_forecast(
+    drill: DrillForecast, console: Console, survivors: Sequence[SurvivorResult] | None = None
+) -> None:
+    """Print a drill's forecast in 80 columns. `survivors` is None unless the surviving sites were probed."""
+    forecast, spec = drill.forecast, DrillPlanSpec.model_validate(drill.scenario)
+    console.print(Text(spec.title, style="bold"))
+    fault = spec.method[0].provider
+    if isinstance(fault, RecoveryFault) and fault.to:
+        console.print(f"Runs {fault.plan} to {fault.to} and back. Each switchover interrupts writes.")
     show_impact(forecast, console)
-    show_loads(forecast["changes"], console)
-    show_shares(forecast["changes"], console)
-    console.print(make_grid(*_test_rows(response)))
-    if "survivors" in response:
-        show_survivors(response["survivors"], console)
-    warnings = problems_of(forecast["changes"], forecast)
-    warnings += [("ignored", ignored) for ignored in response["left_out"]]
-    warnings += [("rejected", rejection) for rejection in response["refusals"]]
+    show_loads(forecast.changes, console)
+    show_shares(forecast.changes, console)
+    console.print(make_grid(*_test_rows(drill, spec)))
+    if survivors is not None:
+        show_survivors(survivors, console)
+    warnings = traffic_problems_of(forecast.changes, forecast)
+    warnings += [("ignored", ignored) for ignored in drill.left_out]
+    warnings += [("rejected", rejection) for rejection in drill.refusals]
     show_problems(warnings, console)
-    if not warnings and not _has_failed_survivor(response):
+    if not warnings and not _has_failed(survivors):
         console.print(Text("All safety checks passed.", style="green"))
 
 
-def _has_failed_survivor(response: Row) -> bool:
-    return any(survivor.result == "failed" for survivor in response.get("survivors", ()))
+def _has_failed(survivors: Sequence[SurvivorResult] | None) -> bool:
+    return any(survivor.result == "failed" for survivor in survivors or ())
 
 
-def _test_rows(response: Row) -> list[tuple[str, str]]:
+def _test_rows(drill: DrillForecast, spec: DrillPlanSpec) -> list[tuple[str, str]]:
     """Describe the drill's length, its requests and its limits."""
-    phases, clients = response["scenario"]["phases"], response["clients"]
+    phases = (phase.model_dump(mode="json") for phase in spec.phases)  # with units, as in a scenario file
     rows = [("phases", ", then ".join(f"{phase['share']} for {phase['hold']}" for phase in phases))]
-    if probes := clients.get("probes"):
-        sources = sorted({f"clients:{each['name']}" for probe in probes for each in probe["localities"]})
+    clients = drill.clients
+    if clients.probes:
+        sources = sorted({f"clients:{each.name}" for probe in clients.probes for each in probe.localities})
         senders = f"{name_sources(sources)} and " if sources else ""
-        rate = f"up to {clients['requests_per_second']:g}/s"
+        rate = f"up to {clients.requests_per_second:g}/s"
         rows.append(("requests", f"{rate} from this machine, as {senders}the system resolver's client"))
-    limits = (*response.get("not_tested", ()), *clients.get("not_tested", ()))
+    limits = (*drill.not_tested, *clients.not_tested)
     return rows + [("not tested", text) for text in limits]
 
 

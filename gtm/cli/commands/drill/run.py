@@ -19,7 +19,9 @@ from rich.live import Live
 from rich.text import Text
 
 from gtm.api.client import ApiClient
+from gtm.api.decoding import decode
 from gtm.api.drill_client import ApiDrillControl
+from gtm.api.schemas.drills import DrillForecast
 from gtm.cli.commands.drill.history import WRITERS, print_conclusion, write_report
 from gtm.cli.commands.drill.plan import ScenarioArgument, lab_of, scenario_fields, show_drill_forecast
 from gtm.cli.commands.drill.source import (
@@ -54,15 +56,16 @@ from gtm.cli.output import (
 )
 from gtm.cli.prompt import ask
 from gtm.cli.terminal import TextConsole
-from gtm.cli.watch import Row
 from gtm.drill.probes import NoLabFaultInjector, RunnerFaultInjector, TrafficGenerator
 from gtm.drill.report.result import EXIT_CODES, Report
 from gtm.drill.runner import Runner
 from gtm.drill.scenarios.url_secrets import redact_urls
 from gtm.drill.switchover import SwitchoverInjector
+from gtm.drill.traffic import TrafficProgress
 from gtm.model.document import DrillPlanSpec
 from gtm.model.document.drill_plan import SwitchoverFault
 from gtm.model.errors import ConfigError, GuardRefused
+from gtm.model.plan import RoutingPlan
 lazy from gtm.lab.faults.drill_traffic import LabTraffic
 lazy from gtm.lab.faults.injector import LabFaults
 lazy from gtm.lab.setup.config_files import LabPaths
@@ -142,12 +145,13 @@ async def run(
     async with access.connect() as client:
         if without:
             body["text"] = await build_scenario(client, without, services or (), urls or (), flags)
-        forecast = await client.post("drills/forecast", body)
+        response = await client.post("drills/forecast", body)
+        forecast = decode(DrillForecast, response)
         if output is Output.TABLE:
-            show(forecast, output, lambda console: show_drill_forecast(forecast, console))
+            show(response, output, lambda console: show_drill_forecast(forecast, console))
         _enforce_safety_checks(forecast, force=force)
         spec = _checked_scenario(forecast, command)
-        require_secrets_dir(forecast["scenario"], secrets_dir)
+        require_secrets_dir(spec, secrets_dir)
         if not yes:
             _confirm_drill(forecast)
         faults, traffic = await _lab_faults_and_traffic(client, identity_dir)
@@ -185,8 +189,8 @@ def _write_reports(report: Report, paths: Sequence[Path]) -> None:
             )
 
 
-def _checked_scenario(forecast: Row, command: str) -> DrillPlanSpec:
-    spec = DrillPlanSpec.model_validate(forecast["scenario"])
+def _checked_scenario(forecast: DrillForecast, command: str) -> DrillPlanSpec:
+    spec = DrillPlanSpec.model_validate(forecast.scenario)
     has_switchover = any(isinstance(action.provider, SwitchoverFault) for action in spec.method)
     if has_switchover and not command.strip():
         raise ConfigError(["--run: a switchover needs the command that promotes GTM_TO, or `true` for none"])
@@ -206,21 +210,21 @@ def _check_report_paths(paths: Sequence[Path]) -> None:
         raise ConfigError(errors)
 
 
-def _enforce_safety_checks(forecast: Row, *, force: bool) -> None:
+def _enforce_safety_checks(forecast: DrillForecast, *, force: bool) -> None:
     """Raise GuardRefused with every failed safety check, unless `force` overrides them."""
-    if forecast["final"]:
-        raise GuardRefused("\n".join(forecast["refusals"]))
-    if forecast["refusals"] and not force:
+    if forecast.final:
+        raise GuardRefused("\n".join(forecast.refusals))
+    if forecast.refusals and not force:
         raise GuardRefused(
-            "\n".join([*forecast["refusals"], "Use --force with a reason to override the safety checks"])
+            "\n".join([*forecast.refusals, "Use --force with a reason to override the safety checks"])
         )
 
 
-def _confirm_drill(forecast: Row) -> None:
+def _confirm_drill(forecast: DrillForecast) -> None:
     """Ask the user to type the cluster names, since `y` is typed too easily. Requires a terminal."""
     if not sys.stdin.isatty():
         raise ConfigError(["--yes: is required when standard input is not a terminal"])
-    expected_text = ", ".join(forecast["clusters"]) or "yes"
+    expected_text = ", ".join(forecast.clusters) or "yes"
     answer = ""
     try:
         while not answer:
@@ -239,15 +243,15 @@ async def _lab_faults_and_traffic(
     if identity_dir is None or context is None:
         return NoLabFaultInjector(), None
     root = identity_dir.parent.parent
-    plan = await client.get("plan")
+    plan = decode(RoutingPlan, await client.get("plan"))
     cluster_by_address: dict[str, str] = {}
-    for cluster, verdict in plan["clusters"].items():
-        for gateway in verdict.get("gateways", ()):
-            cluster_by_address |= dict.fromkeys(gateway["addresses"], cluster)
+    for cluster, verdict in plan.clusters.items():
+        for gateway in verdict.gateways:
+            cluster_by_address |= dict.fromkeys(gateway.addresses, cluster)
     service_by_host = {
-        host: key for key, service_plan in plan["services"].items() for host in service_plan["hosts"]
+        host: key for key, service_plan in plan.services.items() for host in service_plan.hosts
     }
-    for key in plan["services"]:
+    for key in plan.services:
         namespace, _, name = key.partition("/")
         service_by_host[f"{name}.{namespace}.global"] = key
     config = LabPaths(root=root, data_dir=root).load_config
@@ -256,7 +260,9 @@ async def _lab_faults_and_traffic(
 
 
 @contextmanager
-def _progress_display(*, quiet: bool) -> Iterator[tuple[Callable[[str], None], Callable[[str, Row], None]]]:
+def _progress_display(
+    *, quiet: bool
+) -> Iterator[tuple[Callable[[str], None], Callable[[str, TrafficProgress], None]]]:
     """Yield two callbacks: one prints an event, and the other updates the status line."""
     started_at = time.monotonic()
     if quiet or not sys.stdout.isatty():
@@ -273,7 +279,7 @@ def _progress_display(*, quiet: bool) -> Iterator[tuple[Callable[[str], None], C
         def print_above(text: str) -> None:
             console.print(f"{time.monotonic() - started_at:6.1f} s  {text}")
 
-        def update_status_line(phase: str, progress: Row) -> None:
+        def update_status_line(phase: str, progress: TrafficProgress) -> None:
             percents_by_cluster: dict[str, list[float]] = {}
             for shares in progress["shares"].values():
                 for name, percent in shares.items():

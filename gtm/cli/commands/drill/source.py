@@ -9,12 +9,11 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Annotated
 
-import msgspec
 import typer
 
 from gtm.api.client import ApiClient
+from gtm.api.decoding import decode
 from gtm.cli.output import print_stderr
-from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
 from gtm.model.plan import RoutingPlan
 from gtm.runtime.files.pem import read_pem
@@ -161,7 +160,7 @@ async def build_scenario(
 ) -> str:
     """Return the text of a scenario that drains `site`. Warn about the services that it cannot probe."""
     flags = flags or ProbeFlags()
-    plan = msgspec.convert(await client.get("plan"), type=RoutingPlan)
+    plan = decode(RoutingPlan, await client.get("plan"))
     rows = await client.get("documents", kind="GlobalService", implied="true")
     specs = {str(service.service): service.spec for service in map(GlobalService.model_validate, rows)}
     options = UrlOptions(
@@ -183,11 +182,9 @@ async def build_scenario(
     return drill.as_yaml()
 
 
-def require_secrets_dir(scenario: Row, secrets_dir: Path | None) -> None:
+def require_secrets_dir(spec: DrillPlanSpec, secrets_dir: Path | None) -> None:
     """Raise ConfigError if a scenario names a file, but the user has not said which ones it may read."""
-    providers = (
-        each.provider for each in DrillPlanSpec.model_validate(scenario).steady_state_hypothesis.probes
-    )
+    providers = (each.provider for each in spec.steady_state_hypothesis.probes)
     names = [name for each in providers if isinstance(each, HttpProvider) for name in secret_files(each)]
     if names and secrets_dir is None:
         raise ConfigError([f"--secrets-dir: is required, because a probe reads the file {names[0]}"])

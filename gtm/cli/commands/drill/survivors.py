@@ -1,30 +1,18 @@
 # SPDX-License-Identifier: Apache-2.0
-"""`gtm drill plan --probe`: tries the surviving sites, from this machine."""
+"""`gtm drill plan --probe`: prints the results of the probes of the surviving sites."""
 
 from collections.abc import Sequence
-from pathlib import Path
 from typing import TYPE_CHECKING
 
-import msgspec
 from rich.console import Console
 from rich.text import Text
 
 from gtm.cli.output import make_grid
-from gtm.cli.watch import Row
-lazy from gtm.drill.clients.plan import DrillClientPlan
-lazy from gtm.drill.clients.survivors import try_survivors
-lazy from gtm.model.document import DrillPlanSpec
 
 if TYPE_CHECKING:
     from gtm.drill.clients.survivors import SurvivorResult
 
 _LABELS = {"passed": ("ok", "green"), "failed": ("failed", "red"), "not-tested": ("not tested", "yellow")}
-
-
-async def probe_survivors(forecast: Row, secrets_dir: Path | None = None) -> list[SurvivorResult]:
-    """Send the probes of a drill's forecast to its survivors."""
-    spec = DrillPlanSpec.model_validate(forecast["scenario"])
-    return await try_survivors(spec, msgspec.convert(forecast["clients"], type=DrillClientPlan), secrets_dir)
 
 
 def show_survivors(results: Sequence[SurvivorResult], console: Console) -> None:

@@ -7,16 +7,17 @@ from typing import Annotated
 import typer
 
 from gtm.api.client import ApiClient, ApiUnreachable
+from gtm.api.decoding import decode
 from gtm.cli.completion import complete_cluster, complete_service
 from gtm.cli.names import NamespaceOption, resolve_service
 from gtm.cli.output import ApiAccess, Output, OutputOption, api_command, invalid_value, show
 from gtm.cli.render.explanation import print_explanation
-from gtm.cli.watch import Row
+from gtm.model.client_answer import ClientAnswer
 from gtm.model.errors import ConfigError, GtmError
+from gtm.model.explanation_line import ExplanationLine
 from gtm.model.ids import ServiceKey
 lazy from gtm.model.document import ClientMap
-
-__all__ = ["Row", "explain", "print_explanation"]
+lazy from gtm.model.view_rows import ServiceRow
 
 
 @api_command
@@ -65,17 +66,17 @@ async def explain(
         raise ConfigError(["--from, --client: pass only one of them"])
     async with access.connect() as client:
         key = await resolve_service(client, service, namespace)
-        client_lines: list[Row] = []
+        client_lines: list[ExplanationLine] = []
         if client_ip:
             source, client_lines = await _explain_client(client, key, client_ip)
         query = {"from": source} if source else {}
-        lines = await client.get(f"services/{key.namespace}/{key.name}/explain", **query)
-        if source and not any(line.get("source") for line in lines):
-            rows = await client.get("services")
-            known = ", ".join(row["source"] for row in rows if row["service"] == str(key))
+        response = await client.get(f"services/{key.namespace}/{key.name}/explain", **query)
+        lines = decode(list[ExplanationLine], response)
+        if source and not any(line.source for line in lines):
+            rows = decode(list[ServiceRow], await client.get("services"))
+            known = ", ".join(row.source for row in rows if row.service == str(key))
             raise ConfigError([f"--from {source}: there is no such source (known: {known})"])
-    lines = [*client_lines, *lines]
-    show(lines, output, lambda console: print_explanation(lines, console))
+    show([*client_lines, *response], output, lambda console: print_explanation(client_lines + lines, console))
 
 
 async def _check_client_lookup(client: ApiClient, client_ip: str) -> None:
@@ -96,9 +97,12 @@ async def _check_client_lookup(client: ApiClient, client_ip: str) -> None:
             typer.echo(f"warning: the GeoIP lookup failed, so the locality may be wrong: {error}", err=True)
 
 
-async def _explain_client(client: ApiClient, key: ServiceKey, client_ip: str) -> tuple[str, list[Row]]:
+async def _explain_client(
+    client: ApiClient, key: ServiceKey, client_ip: str
+) -> tuple[str, list[ExplanationLine]]:
     """Return an address's source, and a line that says why. DNS may lag behind the GeoIP file, and wins."""
     await _check_client_lookup(client, client_ip)
-    answer = await client.get(f"services/{key.namespace}/{key.name}/answer", address=client_ip)
-    text = f"is in {answer['source'].removeprefix('clients:')}: {answer['rule']}"
-    return answer["source"], [{"step": "client", "subject": client_ip, "text": text, "source": ""}]
+    response = await client.get(f"services/{key.namespace}/{key.name}/answer", address=client_ip)
+    answer = decode(ClientAnswer, response)
+    text = f"is in {answer.source.removeprefix('clients:')}: {answer.rule}"
+    return answer.source, [ExplanationLine(step="client", subject=client_ip, text=text)]

@@ -24,9 +24,7 @@ from gtm.cli.output import (
     make_table,
     show,
 )
-from gtm.cli.render.areas import merge_area_rows
 from gtm.cli.watch import (
-    Row,
     WatchOption,
     cluster_lines,
     describe_agent,
@@ -36,8 +34,6 @@ from gtm.cli.watch import (
     describe_own_checks,
     is_cluster_report_stale,
     print_lines,
-    service_lines,
-    service_note,
     status_lines,
     witness_lines,
 )
@@ -45,8 +41,9 @@ from gtm.model.syntax.humanize import humanize_duration
 lazy from gtm.api.client import ApiClient
 lazy from gtm.api.decoding import decode
 lazy from gtm.api.schemas.fleet import Examination, Status
+lazy from gtm.cli.render.services import NotedServiceRow, print_services, service_lines
 lazy from gtm.control.diagnostics.etcd_space import describe_size
-lazy from gtm.model.view_rows import ClusterRow, GatewayRow, OverrideRow, WitnessRow
+lazy from gtm.model.view_rows import ClusterRow, GatewayRow, OverrideRow, ServiceRow, WitnessRow
 lazy from gtm.recovery.switchover.messages import SingleActiveRow
 
 _COLOURS = {"FRESH": "green", "STALE": "yellow", "LOST": "red"}
@@ -348,13 +345,13 @@ async def services(
     async with access.connect() as client:
         fetch = partial(_fetch_services, client, namespace)
         if watch:
-            await cli_watch.watch(client, fetch, list[Row], _print_services, _service_lines, output)
+            await cli_watch.watch(client, fetch, list[NotedServiceRow], print_services, service_lines, output)
         rows = await fetch()
-    show(rows, output, lambda console: _print_services(rows, console))
+    show(rows, output, partial(print_services, decode(list[NotedServiceRow], rows)))
 
 
-async def _fetch_services(client: ApiClient, namespace: str) -> list[Row]:
-    """Return the rows, with `stale` during an etcd outage and `source_liveness` if the source is silent."""
+async def _fetch_services(client: ApiClient, namespace: str) -> list[dict[str, object]]:
+    """Return the JSON rows, with `stale` during an etcd outage and `source_liveness` for a silent source."""
     rows, cluster_rows = await client.get("services"), decode(list[ClusterRow], await client.get("clusters"))
     stale = {"stale": True} if any(row.stale for row in cluster_rows) else {}
     silent = {
@@ -363,29 +360,7 @@ async def _fetch_services(client: ApiClient, namespace: str) -> list[Row]:
         if describe_agent(row) in ("STALE", "LOST")
     }
     return [
-        row | stale | silent.get(row["source"], {})
-        for row in rows
-        if namespace in ("", row["service"].partition("/")[0])
+        json_row | stale | silent.get(row.source, {})
+        for json_row, row in zip(rows, decode(list[ServiceRow], rows), strict=True)
+        if namespace in ("", row.service.partition("/")[0])
     ]
-
-
-def _merge_areas(rows: list[Row]) -> list[Row]:
-    return merge_area_rows(rows, "service", "targets")
-
-
-def _service_lines(rows: list[Row]) -> dict[str, str]:
-    return service_lines(_merge_areas(rows))
-
-
-def _print_services(rows: list[Row], console: Console) -> None:
-    if console.width < NARROW_COLUMNS:
-        print_lines(console, _service_lines(rows))
-        return
-    note_column = ["note"] if any(map(service_note, rows)) else []
-    table = make_table("service", "source", "shares", "fallbacks", "ttl", *note_column)
-    for row in _merge_areas(rows):
-        shares = " ".join(f"{name}:{weight}" for name, weight in row["targets"].items())
-        fallbacks = " ".join(row["fallbacks"]) or "-"
-        note = [service_note(row) or "-"] if note_column else []
-        table.add_row(row["service"], row["source"], shares or "-", fallbacks, f"{row['ttl_s']} s", *note)
-    console.print(table)

@@ -7,13 +7,14 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Annotated
+from typing import Annotated, NotRequired, TypedDict
 
 import typer
 from rich.console import Console
 from rich.progress import BarColumn, MofNCompleteColumn, Progress, TextColumn
 
 from gtm.api.client import ApiClient
+from gtm.api.decoding import decode
 from gtm.cli.completion import complete_cluster
 from gtm.cli.names import resolve_service
 from gtm.cli.output import (
@@ -36,8 +37,8 @@ from gtm.cli.render.forecasts import (
     show_whole_forecast,
     verdict_text,
 )
-from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
+from gtm.model.outlook import ClusterTotal, Loss, Outlook
 from gtm.model.syntax.quantity import parse_duration
 from gtm.runtime.files.encoding import decode_text
 from gtm.settings.yaml_parser import parse_yaml_or_json
@@ -70,6 +71,21 @@ DemandFileOption = Annotated[
     Path | None,
     typer.Option("--demand", metavar="FILE", help="Simulate this demand. '-' reads standard input."),
 ]
+_Demand = dict[str, dict[str, float]]
+"""Requests per second by service and source."""
+
+
+class _Request(TypedDict):
+    """The body of `POST whatif`."""
+
+    without: list[str]
+    drain: list[str]
+    cut: list[list[str]]
+    each: bool
+    pairs: bool
+    at: NotRequired[float]
+    demand: NotRequired[_Demand]
+    within_s: NotRequired[float]
 
 
 @api_command
@@ -130,21 +146,22 @@ async def whatif(
             response = await client.post(
                 "whatif", body, within_s=time_limit_s + EXTRA_TIMEOUT_S, heard=on_progress
             )
+    losses = decode(dict[str, Loss], response) if is_sweep else {}
 
     def print_table(console: Console) -> None:
         if at:
             console.print(f"demand as forecast for {datetime.fromtimestamp(body['at'], UTC):%F %R} UTC")
         if is_sweep:
-            _print_losses(response, console)
+            _print_losses(losses, console)
         else:
-            show_whole_forecast(response, console, without or ())
+            show_whole_forecast(decode(Outlook, response), console, without or ())
 
     show(response, output, print_table)
     if is_sweep:
-        _check_sweep(list(response.values()), total, within)
+        _check_sweep(list(losses.values()), total, within)
 
 
-def _check_sweep(forecasts: list[Row], scenario_count: int, time_limit: str) -> None:
+def _check_sweep(forecasts: list[Loss], scenario_count: int, time_limit: str) -> None:
     """Exit with 1 if time ran out, or if the fleet may not survive a loss."""
     if len(forecasts) < scenario_count:
         message = (
@@ -176,7 +193,7 @@ def _build_request(
     each_pair: bool,
     demand_file: Path | None,
     forecast_time: str = "",
-) -> Row:
+) -> _Request:
     """Build the request body. Raises ConfigError for missing, invalid or conflicting options."""
     if not (
         lost_clusters
@@ -198,7 +215,7 @@ def _build_request(
     ]
     if errors:
         raise ConfigError(errors)
-    body: Row = {
+    body: _Request = {
         "without": lost_clusters,
         "drain": drained_clusters,
         "cut": links,
@@ -207,7 +224,9 @@ def _build_request(
     }
     if forecast_time:
         body["at"] = _parse_time(forecast_time, time.time())
-    return body if demand_file is None else {**body, "demand": _read_demand(demand_file)}
+    if demand_file is not None:
+        body["demand"] = _read_demand(demand_file)
+    return body
 
 
 def _parse_time(text: str, now_s: float) -> float:
@@ -227,7 +246,7 @@ def _parse_time(text: str, now_s: float) -> float:
     return (now + (parsed - now) % timedelta(days=1) if is_daily else parsed).timestamp()
 
 
-async def _with_full_names(client: ApiClient, rates_by_service: dict[str, Row]) -> dict[str, Row]:
+async def _with_full_names(client: ApiClient, rates_by_service: _Demand) -> _Demand:
     """Add the namespace to each service that a demand file names without one."""
     resolved = {str(await resolve_service(client, name)): rates for name, rates in rates_by_service.items()}
     if len(resolved) < len(rates_by_service):
@@ -247,7 +266,7 @@ def _progress(scenario_count: int) -> Iterator[Callable[[int], None]]:
         yield lambda completed: bar.advance(task, completed)
 
 
-def _read_demand(path: Path) -> dict[str, dict[str, float]]:
+def _read_demand(path: Path) -> _Demand:
     """Read requests per second by service and source. Raises ConfigError with every error in the file."""
     try:
         text = decode_text(typer.get_binary_stream("stdin").read() if str(path) == "-" else path.read_bytes())
@@ -281,18 +300,17 @@ def _read_demand(path: Path) -> dict[str, dict[str, float]]:
     return demand
 
 
-def _print_losses(forecast_by_loss: dict[str, Row], console: Console) -> None:
+def _print_losses(forecast_by_loss: dict[str, Loss], console: Console) -> None:
     """Print one row per loss with the busiest remaining cluster, then the problems that each loss causes."""
-    has_limits = any(total["limit"] for changes in forecast_by_loss.values() for total in changes["totals"])
+    has_limits = any(total.limit for changes in forecast_by_loss.values() for total in changes.totals)
     summary = make_table("loss of", "moves", *(_BUSIEST_COLUMNS if has_limits else ()))
     problems = []
     for name, changes in forecast_by_loss.items():
         label = name.replace("+", " and ")
-        moves = f"{changes['impact']['moved']['percent']:g} %"
+        moves = f"{changes.impact.moved.percent:g} %"
         summary.add_row(label, moves, *(_busiest_cluster_cells(name, changes) if has_limits else ()))
         problems += [
-            (f"without {label}", f"{kind}: {description}")
-            for kind, description in problems_of(changes, changes["impact"])
+            (f"without {label}", f"{kind}: {description}") for kind, description in problems_of(changes)
         ]
     console.print(summary)
     verdicts = (
@@ -314,26 +332,22 @@ def _print_losses(forecast_by_loss: dict[str, Row], console: Console) -> None:
 _BUSIEST_COLUMNS = ("busiest after", "load", "limit", "unserved")
 
 
-def _busiest_cluster_cells(lost_clusters_label: str, forecast: Row) -> tuple[str, ...]:
+def _busiest_cluster_cells(lost_clusters_label: str, forecast: Loss) -> tuple[str, ...]:
     """Return the cells for the busiest remaining cluster and for the unserved requests."""
     lost = lost_clusters_label.split("+")
     remaining = [
-        total
-        for total in forecast["totals"]
-        if total["cluster"] not in lost and (total["limit"] or total["after"])
+        total for total in forecast.totals if total.cluster not in lost and (total.limit or total.after)
     ]
     busiest = max(remaining, key=_utilization, default=None)
-    unserved = sum(forecast["unserved"].values())
+    unserved = sum(forecast.unserved.values())
     cells = ("-", "-", "-")
     if busiest is not None:
-        cells = (busiest["cluster"], f"{busiest['after']:.0f}/s", f"{busiest['limit']:.0f}/s")
+        cells = (busiest.cluster, f"{busiest.after:.0f}/s", f"{busiest.limit:.0f}/s")
     return (*cells, f"{unserved:.0f}/s" if unserved else "-")
 
 
-def _utilization(cluster_load: Row) -> float:
+def _utilization(total: ClusterTotal) -> float:
     """Return a cluster's load as a fraction of its limit."""
-    limit: float = cluster_load["limit"]
-    load: float = cluster_load["after"]
-    if limit:
-        return load / limit
-    return load * float("inf") if load else 0.0
+    if total.limit:
+        return total.after / total.limit
+    return total.after * float("inf") if total.after else 0.0

@@ -16,8 +16,9 @@ from rich.padding import Padding
 from rich.text import Text
 
 from gtm import __version__
-from gtm.cli.commands.inspect.explain import print_explanation
+from gtm.api.decoding import decode
 from gtm.cli.output import EXIT_FAILED, EXIT_USAGE, Output, fail, is_writable_file, make_table, show
+from gtm.cli.render.explanation import print_explanation
 from gtm.drill.report.recovery import RECOVERY_HEADERS, recovery_rows
 from gtm.lab.binaries import envoy_path
 from gtm.lab.demo import report
@@ -30,6 +31,7 @@ from gtm.lab.lab import Lab, LabStartError
 from gtm.lab.long_link import check_round_trip
 from gtm.lab.setup.manifests import WEB
 from gtm.lab.topology import HEARTBEAT_S, LEASE_S, PROBE_INTERVAL_S, RAMP_EVERY_S, RAMP_STEP, timeout_factor
+from gtm.model.explanation_line import ExplanationLine
 from gtm.runtime.telemetry.log import configure_logging
 from gtm.runtime.waiting import cancel_and_wait
 
@@ -159,7 +161,7 @@ def _print_heading(text: str, console: Console) -> None:
 def _print_last_explanation(lab: Lab, console: Console) -> None:
     _print_heading(f"The last `gtm explain {WEB}`", console)
     if lab.explanation:
-        print_explanation(lab.explanation, console)
+        print_explanation(decode(list[ExplanationLine], lab.explanation), console)
     else:
         console.print("No manager responded.")
 

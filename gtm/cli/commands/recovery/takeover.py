@@ -251,10 +251,10 @@ def _show_traffic(
         console.print("The data has no agent reports, so gtm cannot forecast the change or check gateways.")
         return
     changes = forecast(world, with_override_changes(world, removed, added.values()))
-    outlook = msgspec.to_builtins(without_outages_of(changes, recovered))
+    outlook = without_outages_of(changes, recovered)
     show_shares(outlook, console)
     show_addresses(outlook, console)
-    for outcome in outlook["outcomes"]:
+    for outcome in outlook.outcomes:
         console.print(f"warning: {outcome}")
 
 

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from gtm.health.link_checks import failed_links
 from gtm.model.forecast_verdict import ForecastResult
 from gtm.model.ids import ServiceKey
+from gtm.model.outlook import Comparison, Outlook
 from gtm.model.plan import RoutingPlan, ServicePlan
 from gtm.model.readiness import (
     BoundService,
@@ -41,10 +42,9 @@ from gtm.routing.compute import PlanCache, replan
 from gtm.routing.impairments import clusters_of
 from gtm.routing.simulation.etcd_members import EtcdMembers
 from gtm.routing.simulation.failed_links import FailedLinks, describe_link, failed_peers
-from gtm.routing.simulation.impact import ForecastBaseline, Outlook, forecast_baseline, forecast_from_baseline
+from gtm.routing.simulation.impact import ForecastBaseline, forecast_baseline, forecast_from_baseline
 from gtm.routing.simulation.loss_verdict import Cause, LossVerdict, describe_gaps
 from gtm.routing.simulation.losses import AfterLoss, apply_loss
-from gtm.routing.simulation.plan_diff import Comparison
 from gtm.routing.simulation.verdict import Assessment, assess_forecast
 from gtm.routing.single_active.following import single_active_groups
 

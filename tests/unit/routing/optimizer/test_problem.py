@@ -8,6 +8,7 @@ import pytest
 
 from gtm.model.document import CapacityPart, GlobalService, LimitPart, Routing
 from gtm.model.ledger import OutOfRotation
+from gtm.model.outlook import LoadChange
 from gtm.model.override import Action
 from gtm.model.persistent_map import Map
 from gtm.model.report import MAX_REQUEST_RATE, LoadReport, ServiceLoad
@@ -15,7 +16,7 @@ from gtm.model.world import World
 from gtm.routing.compute import compute_plan
 from gtm.routing.explain import explain_service
 from gtm.routing.inputs.demand import changed_services, demand_of, offered_load
-from gtm.routing.simulation.cluster_load import LoadChange, plan_loads
+from gtm.routing.simulation.cluster_load import plan_loads
 from gtm.routing.simulation.plan_diff import compare_worlds
 from gtm.routing.simulation.scenarios import without_cluster
 from tests.support.fleet_records import CLIENTS, WEB

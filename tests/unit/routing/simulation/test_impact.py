@@ -6,11 +6,12 @@ from typing import Any
 import pytest
 
 from gtm.model.document import CapacityPart, RegionTable, Routing
+from gtm.model.outlook import Outlook
 from gtm.model.persistent_map import Map
 from gtm.model.report import LoadReport, ServiceLoad
 from gtm.model.world import World
 from gtm.routing.compute import compute_plan
-from gtm.routing.simulation.impact import Outlook, forecast_baseline, forecast_from_baseline
+from gtm.routing.simulation.impact import forecast_baseline, forecast_from_baseline
 from gtm.routing.simulation.scenarios import with_drain, without_links
 from tests.support.fleet_records import WEB
 from tests.unit.routing.worlds import world

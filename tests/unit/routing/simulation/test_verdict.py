@@ -6,10 +6,12 @@ import io
 import pytest
 from rich.console import Console
 
+from gtm.api.decoding import decode
 from gtm.api.handlers.fleet import WhatIf
 from gtm.cli.render.forecasts import is_survivable, show_whole_forecast
 from gtm.model.document import ClusterLimitsPart
 from gtm.model.ledger import ClusterLedger, HeartbeatLoss
+from gtm.model.outlook import Outlook
 from gtm.recovery.plans.readiness.evidence import ANY_OBSERVER, Observer
 from gtm.routing.simulation.scenarios import without_cluster
 from tests.support.whatif import whatif_json
@@ -51,7 +53,7 @@ def test_every_named_cluster_is_drained():
 )
 def test_the_cli_shows_the_verdict_in_its_last_line(rates, change, summary):
     forecast, out = whatif(fleet(rates), **change), io.StringIO()
-    show_whole_forecast(forecast, Console(file=out, width=80, color_system=None))
+    show_whole_forecast(decode(Outlook, forecast), Console(file=out, width=80, color_system=None))
     assert out.getvalue().splitlines()[-1] == f"Verdict: {summary}"
 
 
@@ -69,7 +71,7 @@ def test_a_limit_that_services_share_counts(limit):
 
 def test_old_state_gives_no_answer():
     forecast = whatif(fleet(CALM), Observer(is_current=False), drain=["eu"])
-    assert (forecast["verdict"]["result"], is_survivable(forecast)) == ("unknown", False)
+    assert (forecast["verdict"]["result"], is_survivable(decode(Outlook, forecast))) == ("unknown", False)
 
 
 def test_a_silent_cluster_makes_the_verdict_unknown_only_if_it_would_get_traffic():

@@ -8,9 +8,11 @@ from typing import Any
 import pytest
 from rich.console import Console
 
+from gtm.api.decoding import decode
 from gtm.cli.commands.inspect.whatif import _parse_time, _print_losses, _read_demand
 from gtm.cli.render.forecasts import show_shares
 from gtm.model.errors import ConfigError
+from gtm.model.outlook import Comparison, Loss
 
 
 def changes(load: float, *, unserved: float = 0, outcome: str = "") -> dict[str, Any]:
@@ -44,7 +46,10 @@ def test_losses_in_eighty_columns() -> None:
     out = io.StringIO()
     console = Console(file=out, width=80, color_system=None)
     nowhere = "shop/web from cluster:eu: no cluster is in rotation; DNS answers with no data"
-    _print_losses({"eu": changes(150), "eu+us": changes(200, unserved=80, outcome=nowhere)}, console)
+    _print_losses(
+        decode(dict[str, Loss], {"eu": changes(150), "eu+us": changes(200, unserved=80, outcome=nowhere)}),
+        console,
+    )
     lines = [line.rstrip() for line in out.getvalue().splitlines()]
     assert max(map(len, lines)) <= 80
     assert any(line.split() == ["eu", "12.5", "%", "us", "300/s", "320/s", "-"] for line in lines)
@@ -60,7 +65,7 @@ def test_of_many_changes_the_largest_are_shown() -> None:
         {"service": f"shop/s{change}", "source": "clients:eu", "cluster": "eu", "before": 0, "after": change}
         for change in range(1, 101)
     ]
-    show_shares({"shares": shares}, Console(file=out, width=80, color_system=None))
+    show_shares(decode(Comparison, {"shares": shares}), Console(file=out, width=80, color_system=None))
     assert "shop/s100 " in out.getvalue()
     assert "shop/s1 " not in out.getvalue()
     assert "40 of 100 shares change; --output json has all" in out.getvalue()
