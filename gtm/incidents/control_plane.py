@@ -272,6 +272,15 @@ def _task_incidents(process_name: str, heartbeat: WitnessHeartbeat) -> Iterator[
                 f"Check the API server of {process_name}, and the agent's ClusterRole and its binding.",
             )
             continue
+        if alert.kind == AlertKind.PLAINTEXT_CHECK:
+            yield _warning(
+                "plaintext-secret",
+                f"{process_name}/{message_fingerprint(text)}",
+                f"the agent of {process_name}: {alert}",
+                "Anyone on the network path of the check can read the secret.",
+                "Set `protocol` in that check, in the agent's services.yaml or the Service's annotation.",
+            )
+            continue
         summary = f"{process_name if heartbeat.roles else f'the agent of {process_name}'}: {alert}"
         next_step = _geoip_fix(alert, process_name) or "Its log has the details."
         yield _process_fault(process_name, text, summary, next_step)

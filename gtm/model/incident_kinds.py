@@ -97,6 +97,7 @@ TRAITS_BY_KIND = {
     # Processes
     "process-down": Trait.CONTROL_PLANE | Trait.PROCESS_LOSS,
     "process-fault": Trait.NONE,
+    "plaintext-secret": Trait.FOLDED | Trait.ALLOWS_DRILL | Trait.ALLOWS_UPGRADE,
     "agent-unserved": Trait.CONTROL_PLANE | Trait.PROCESS_LOSS,
     "kubernetes-unreadable": Trait.NONE,
     "clock-skew": Trait.NONE,

@@ -21,6 +21,8 @@ class AlertKind(StrEnum):
     """The subject is the service."""
     CHECK_FILE = "check-file"
     """A health check cannot use its secret file or its client certificate."""
+    PLAINTEXT_CHECK = "plaintext-secret"
+    """An agent keeps running a check that has no protocol and sends a secret."""
     SECONDARY = "secondary"
     """The subject is the address of a failing secondary DNS server."""
     OUTAGE = "outage"

@@ -18,6 +18,7 @@ from gtm.model.document.health_check import HealthCheck
 from gtm.model.errors import StoreUnavailable
 from gtm.model.ids import ServiceKey
 from gtm.model.problem import Problem
+from gtm.model.process_alert import AlertKind
 from gtm.model.report import ClusterProfile
 from gtm.monitor.checks.settings import CheckSettings
 from gtm.runtime.retry import Backoff
@@ -105,7 +106,9 @@ class SecretOwners:
         """Return an alert for each running check that sends a secret in plaintext by default."""
         return [
             Problem(
-                f"the health check of {name} has no protocol and sends a secret in plaintext", PLAINTEXT_FIX
+                f"the health check of {name} has no protocol and sends a secret in plaintext",
+                PLAINTEXT_FIX,
+                AlertKind.PLAINTEXT_CHECK,
             )
             for name in self._leaking_services
         ]

@@ -147,6 +147,7 @@ async def test_only_a_check_that_ran_without_a_protocol_keeps_running(
             assert ["shop/web" in alert and "`protocol: HTTPS`" in alert for alert in alerts] == [
                 True
             ] * is_sent
+            assert [alert.kind for alert in agent.owners.alerts()] == ["plaintext-secret"] * is_sent
             agent.update(checked(SHOP, site))
             await until(lambda: bool(site.requests) and not agent.doubt(SHOP))
             assert not agent.owners.alerts()

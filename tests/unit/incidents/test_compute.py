@@ -15,12 +15,13 @@ from gtm.cli.commands.resources.documents import describe_dry_run
 from gtm.control.views.fleet import cluster_views
 from gtm.drill.manager_api import DrillFleetStatus, unexplained_alerts
 from gtm.incidents.compute import compute_activity, compute_incidents
-from gtm.incidents.control_plane import RETIRED_AFTER_S
+from gtm.incidents.control_plane import RETIRED_AFTER_S, process_incidents
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.resources import routing_findings
 from gtm.incidents.rollouts import ROLLBACK_SHOWN_S
 from gtm.incidents.wording import alert_text, describe_traffic_split
+from gtm.installer.incident_baseline import FleetIncidentStatus, PreUpgradeIncidents, new_incident_summaries
 from gtm.model.document import HTTPRoute, Rollout, Routing
 from gtm.model.ids import DocumentKey, ServiceKey
 from gtm.model.incident import Incident, IncidentSeverity
@@ -29,6 +30,7 @@ from gtm.model.persistent_map import Map
 from gtm.model.problem import Problem
 from gtm.model.process_alert import AlertKind
 from gtm.model.rollout import RolloutPhase, RolloutRecord, RolloutStep, RolloutWave
+from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 from gtm.monitor.checks.secret_files import SecretFiles
 from gtm.monitor.checks.target import LocalCheckError
@@ -488,3 +490,14 @@ def test_a_heartbeat_finds_the_kind_in_the_errors_that_checks_raise(tmp_path, co
         SecretFiles(tmp_path).read_key_pair("tls.pem", "tls.pem")
     beat = replace(scripted().world.heartbeats["us"], check_error=f"192.0.2.1 of shop/web: {raised.value}")
     assert beat.check_problem().kind == AlertKind.CHECK_FILE
+
+
+@pytest.mark.parametrize(("kind", "stops"), [(AlertKind.PLAINTEXT_CHECK, False), (AlertKind.OTHER, True)])
+def test_a_secret_that_an_agent_already_sent_stops_no_upgrade_or_drill(kind, stops):
+    beat = WitnessHeartbeat(instance="a", sequence=1, task_alerts=("text",), task_alert_kinds=(kind,))
+    world = targets.fleet(targets.service()).evolve(heartbeats=Map({"w-a": beat}))
+    (incident,) = process_incidents(world, LocalProcessHealth())
+    upgrade = FleetIncidentStatus(incidents=(incident,))
+    assert bool(new_incident_summaries(upgrade, PreUpgradeIncidents())) == stops
+    drill = DrillFleetStatus(alarms=(alert_text(incident),), incidents=(incident,))
+    assert bool(unexplained_alerts(drill, scenario("drain, cluster: eu"), is_lab=True)) == stops
