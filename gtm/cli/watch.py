@@ -10,7 +10,7 @@ import sys
 import time
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TYPE_CHECKING, Annotated, Any
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 import typer
@@ -40,8 +40,6 @@ WatchOption = Annotated[
 _MIN_INTERVAL_S = 0.25
 _MAX_RETRY_DELAY_S = 1.0
 _CLEAR = "\x1b[H\x1b[2J"
-
-Row = dict[str, Any]
 
 
 async def watch[Value](

@@ -14,7 +14,6 @@ from gtm.api.client import ApiClient, ApiThrottled, ApiUnreachable
 from gtm.api.decoding import decode
 from gtm.api.schemas.responses import ChangeRow, Deleted, Written
 from gtm.cli.output import ApiAccess, Output, emit, fail, print_stderr, show, show_line
-from gtm.cli.watch import Row
 from gtm.model.errors import StoreUnavailable
 from gtm.model.recent_changes import RECOVERY_WINDOW_S, STALE_AFTER_S, WATCH_WINDOW_S, UndoState
 
@@ -45,7 +44,7 @@ _WAIT_S = STALE_AFTER_S + RECOVERY_WINDOW_S + 30.0
 
 async def show_change(
     access: ApiAccess,
-    response: Row,
+    response: dict[str, object],
     result: Written | Deleted,
     output: Output,
     print_table: Callable[[Console], None],
@@ -61,7 +60,9 @@ async def show_change(
         emit("--undo-if-broken is accepted for this change\n")
 
 
-async def _report_verdict(access: ApiAccess, response: Row, request_id: str, output: Output) -> None:
+async def _report_verdict(
+    access: ApiAccess, response: dict[str, object], request_id: str, output: Output
+) -> None:
     """JSON and YAML output is one document, so it includes the response."""
     async with access.connect() as client:
         change = await _wait(client, request_id)

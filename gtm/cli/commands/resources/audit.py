@@ -38,7 +38,6 @@ from gtm.cli.output import (
     make_table,
     show,
 )
-from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError
 from gtm.runtime.files.atomic import replace_file
 
@@ -115,9 +114,9 @@ async def _update_agent_access(access: ApiAccess, result: Written) -> None:
     await update_agent_access(access, cluster_names(changes, "removed "), cluster_names(changes, "added "))
 
 
-async def _latest_undoable(client: ApiClient) -> list[Row]:
+async def _latest_undoable(client: ApiClient) -> list[dict[str, object]]:
     """Search the newest audit records, in pages that double in size, until enough can be rolled back."""
-    rows: list[Row] = await client.get("audit", limit=str(_DEFAULT_LIMIT))
+    rows: list[dict[str, object]] = await client.get("audit", limit=str(_DEFAULT_LIMIT))
     limit = _DEFAULT_LIMIT
     while (
         len(rows) == limit

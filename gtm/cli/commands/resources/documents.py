@@ -45,7 +45,6 @@ from gtm.cli.output import (
     show_line,
 )
 from gtm.cli.render.forecasts import show_failed_checks
-from gtm.cli.watch import Row
 from gtm.model.errors import ConfigError, GtmError
 from gtm.model.view_rows import GatewayRow
 from gtm.policy.finding import Severity, with_subjects
@@ -181,7 +180,7 @@ async def _send_manifests(
     reason: str = "",
     force: bool = False,
     whole_file: bool = False,
-    intent: Row | None = None,
+    intent: dict[str, object] | None = None,
 ) -> Written:
     files, texts = read_manifests(paths, default_namespace)
     text = SEPARATOR.join(texts)
@@ -254,9 +253,11 @@ def explain_lost_response(check_command: str, *, dry_run: bool) -> Iterator[None
         ) from error
 
 
-async def _post_large_apply(client: ApiClient, body: dict[str, object], resource_count: int) -> Row:
+async def _post_large_apply(
+    client: ApiClient, body: dict[str, object], resource_count: int
+) -> dict[str, object]:
     with _progress(resource_count) as advance:
-        response: Row = await client.post(
+        response: dict[str, object] = await client.post(
             "documents", {**body, "progress": True}, within_s=APPLY_TIMEOUT_S, heard=advance
         )
     raise_late_error(response)
