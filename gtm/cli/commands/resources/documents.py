@@ -180,7 +180,7 @@ async def _send_manifests(
     reason: str = "",
     force: bool = False,
     whole_file: bool = False,
-    intent: dict[str, object] | None = None,
+    intent: dict[str, bool] | None = None,
 ) -> Written:
     files, texts = read_manifests(paths, default_namespace)
     text = SEPARATOR.join(texts)
