@@ -62,7 +62,7 @@ _PARAMETERS = {
     "after": "The key of the last row of the previous page. The `Link` header includes it.",
     "limit": "The maximum number of rows on a page.",
     "find": "Only services whose name or host contains this text.",
-    "checks find": "Only rows whose service, cluster, target or address contains this text.",
+    "checks find": "Only rows whose service, host, cluster, target, address, state or failure has this text.",
     "since": "Only events with a step at or after this Unix time, in seconds.",
     "range_s": "The length of the history, from 60 to 86400 seconds. The default is 3600.",
     "address": "A client's IP address.",

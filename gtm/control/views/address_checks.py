@@ -11,7 +11,7 @@ from gtm.health.fleet import view_fleet
 from gtm.health.quorum import electorate
 from gtm.health.target_quorum import target_voters
 from gtm.model.ids import ServiceKey, ServiceName, Side, UnixTime
-from gtm.model.plan import ClusterVerdict, RoutingPlan
+from gtm.model.plan import ClusterVerdict, RoutingPlan, ServicePlan
 from gtm.model.vote import Vantage
 from gtm.model.world import World
 from gtm.routing.inputs.service import service_inputs_of
@@ -61,9 +61,11 @@ class CheckTable:
     def __init__(self) -> None:
         self._inputs: dict[ServiceKey | str, tuple[object, ...]] = {}
         self._rows: dict[ServiceKey | str, list[AddressCheck]] = {}
+        self._services: Mapping[ServiceName, ServicePlan] = {}
 
     def update(self, at_s: float, world: World, plan: RoutingPlan) -> None:
         """Take in a planning cycle."""
+        self._services = plan.services
         previous_inputs, self._inputs = self._inputs, {}
         voting_witnesses = frozenset(electorate(world).completed_round_by_voter)
         voters = target_voters(world)
@@ -95,17 +97,22 @@ class CheckTable:
         self._rows = {key: rows for key, rows in self._rows.items() if key in self._inputs}
 
     def rows(self, service_filter: str = "", search: str = "") -> list[AddressCheck]:
-        """Return the addresses of one service or of all, the worst first. `search` matches any name."""
+        """Return the addresses of one service or of all, the worst first, if they contain `search`."""
         order = get_args(AddressHealthLabel)
         search_text = search.lower()
         return sorted(
             (
                 row
                 for row in chain.from_iterable(self._rows.values())
-                if service_filter in ("", row.service) and search_text in row_key(row).lower()
+                if service_filter in ("", row.service)
+                and (not search or search_text in self._words(row).lower())
             ),
             key=lambda row: (order.index(row.state), row_key(row)),
         )
+
+    def _words(self, row: AddressCheck) -> str:
+        hosts = self._services[row.service].hosts if row.service in self._services else ()
+        return " ".join((row_key(row), *hosts, row.state, *(vote.reason for vote in row.votes)))
 
     def _replace_rows(
         self, at_s: float, service_or_cluster: ServiceKey | str, service: str, statuses: list[TargetStatus]

@@ -7,9 +7,13 @@ from msgspec.structs import replace
 
 from gtm.control.views.traffic import DEGRADED_BELOW, ServiceSummary
 from gtm.health.overrides import ActiveOverrides, resolve_overrides
+from gtm.incidents import figures
+from gtm.incidents.services import is_passive
+from gtm.incidents.wording import abbreviate_names
 from gtm.model.outage import ClusterChecks
 from gtm.model.override import Override
-from gtm.model.view_rows import ClusterHealth, ClusterRow
+from gtm.model.plan import RoutingPlan
+from gtm.model.view_rows import ClusterHealth, ClusterRow, HealthLevel
 from gtm.model.world import World
 from gtm.routing.eligibility import drain_percent
 
@@ -23,17 +27,19 @@ _UNKNOWN_TARGETS = "Some of its targets have no current check result. Those targ
 
 
 def with_health(
-    rows: Iterable[ClusterRow], world: World, services: Iterable[ServiceSummary]
+    rows: Iterable[ClusterRow], world: World, plan: RoutingPlan, services: Iterable[ServiceSummary]
 ) -> list[ClusterRow]:
     """Add `health` to each cluster's row. `services` is sorted with the worst first."""
     problems = [service for service in services if service.health in _SERVICE_PROBLEMS]
-    return [replace(row, health=_health(row, world, problems)) for row in rows]
+    return [replace(row, health=_health(row, world, plan, problems)) for row in rows]
 
 
-def _health(row: ClusterRow, world: World, problems: Sequence[ServiceSummary]) -> ClusterHealth:
+def _health(
+    row: ClusterRow, world: World, plan: RoutingPlan, problems: Sequence[ServiceSummary]
+) -> ClusterHealth:
     name = row.name
     pairs = [pair for pair in world.overrides.items() if pair[1].cluster == name]
-    overridden = _override_state(resolve_overrides(pairs, "", world.clock), world.clock)
+    overridden = _override_state(resolve_overrides(pairs, "", world.clock), world.clock, plan)
     failing = [service for service in problems if name in service.affected]
     if row.stale:
         health = _own_checks(row.own_checks or None)
@@ -43,14 +49,17 @@ def _health(row: ClusterRow, world: World, problems: Sequence[ServiceSummary]) -
     elif unreachable := _unreachable(row):
         health = unreachable
     elif overridden:
-        health = ClusterHealth(level="neutral", label=overridden[1], summary=overridden[2])
+        health = overridden[1]
     else:
-        health = _reported_health(row, failing)
+        health = _reported_health(row, plan, failing)
     return replace(health, services=tuple(service.service for service in failing[:MAX_SERVICES]))
 
 
-def _override_state(overrides: ActiveOverrides, now: float) -> tuple[Override, str, str] | None:
-    """Return the override that decides the cluster's state, with a label and a sentence."""
+def _override_state(
+    overrides: ActiveOverrides, now: float, plan: RoutingPlan
+) -> tuple[Override, ClusterHealth] | None:
+    """Return the override that decides the cluster's state, and that state."""
+    level: HealthLevel = "neutral"
     progress = ""
     if override := overrides.force_down or overrides.public_down or overrides.east_west_down:
         label = "forced down"
@@ -58,11 +67,33 @@ def _override_state(overrides: ActiveOverrides, now: float) -> tuple[Override, s
         override, remaining = overrides.drains[0], drain_percent(overrides, now)
         label = "draining" if remaining > 0 else "drained"
         progress = f"It still gets {remaining} % of its share. " if remaining > 0 else ""
+        if remaining < 100 and (
+            traffic := _immovable_traffic(plan, override.cluster, is_ramping=remaining > 0)
+        ):
+            level, progress = "warning", f"It still gets {traffic}, so it must stay up. "
     elif override := overrides.force_up:
         label = "forced up"
     else:
         return None
-    return override, label, f"{progress}By {override.owner}: {override.reason}"
+    return override, ClusterHealth(
+        level=level, label=label, summary=f"{progress}By {override.owner}: {override.reason}"
+    )
+
+
+def _immovable_traffic(plan: RoutingPlan, cluster: str, *, is_ramping: bool) -> str:
+    """Describe the traffic that a drain does not move. During its ramp, that shows only as a full share."""
+    silent = figures.SilentClusters.of(plan)
+    shares = {
+        name: figures.planned_shares(service, {}, silent)[cluster]
+        for name, service in plan.services.items()
+        if cluster in service.clusters
+    }
+    percents = {name: round(100 * share) for name, share in sorted(shares.items())}
+    kept = {name: percent for name, percent in percents.items() if percent >= (100 if is_ramping else 1)}
+    if not kept:
+        return ""
+    bound = "up to " if len(set(kept.values())) > 1 else ""
+    return f"{bound}{max(kept.values())} % of the traffic of {abbreviate_names(list(kept))}"
 
 
 def _own_checks(checks: ClusterChecks | None) -> ClusterHealth:
@@ -95,7 +126,7 @@ def _unreachable(row: ClusterRow) -> ClusterHealth | None:
     return None
 
 
-def _reported_health(row: ClusterRow, failing: Sequence[ServiceSummary]) -> ClusterHealth:
+def _reported_health(row: ClusterRow, plan: RoutingPlan, failing: Sequence[ServiceSummary]) -> ClusterHealth:
     if row.liveness == "STALE":
         summary = (
             "The agent stopped reporting. Its last report stays in effect, and the cluster still gets "
@@ -121,4 +152,7 @@ def _reported_health(row: ClusterRow, failing: Sequence[ServiceSummary]) -> Clus
         return ClusterHealth(
             level="warning", label="degraded", summary="Many of its endpoints are unhealthy."
         )
+    if out := [name for name in row.services_out if not is_passive(plan.services[name], row.name)]:
+        summary = f"It is out of rotation for {abbreviate_names(out)}."
+        return ClusterHealth(level="warning", label="degraded", summary=summary)
     return ClusterHealth(level="ok", label="healthy", summary=f"{row.why[0].upper()}{row.why[1:]}.")

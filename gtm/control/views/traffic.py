@@ -17,6 +17,7 @@ from gtm.health.target_quorum import FleetTargetVoters, target_voters
 from gtm.incidents import figures
 from gtm.incidents.change_verdict import broken_changes
 from gtm.incidents.services import is_passive
+from gtm.model.change_samples import OUTAGE_RATIO
 from gtm.model.ids import ClusterName, EndpointCount, FractionOfOne, ServiceKey, ServiceName
 from gtm.model.impairment import ImpairmentState
 from gtm.model.incident import Incident, IncidentSeverity
@@ -40,6 +41,7 @@ CHARTED_CLUSTERS = 8
 GRAPHED_SERVICES = 14
 MAX_RESPONSE_POINTS = 200_000
 _METRICS = ("requests_per_s", "error_ratio", "p50_ms", "p99_ms", "planned_share", "measured_share")
+_CALL_METRICS = ("requests_per_s", "error_ratio")
 
 
 class MeasuredTraffic(msgspec.Struct, frozen=True, kw_only=True):
@@ -82,6 +84,8 @@ class ServiceSummary(MeasuredTraffic, frozen=True, kw_only=True):
     """The number of healthy endpoints outside silent clusters, without targets whose check has stopped."""
     total: EndpointCount
     """The number of endpoints outside silent clusters."""
+    silent: EndpointCount = 0
+    """The number of endpoints in silent clusters, according to their last reports."""
 
 
 class ClusterTraffic(MeasuredTraffic, frozen=True, kw_only=True):
@@ -121,6 +125,9 @@ class ServiceTraffic(msgspec.Struct, frozen=True, kw_only=True):
     """The numeric fields of the first 8 clusters. Errors and latency are the highest of each step."""
     responses: TimeSeries = msgspec.field(default_factory=lambda: TimeSeries(at_s=[], series=[]))
     """The service's `requests_per_s` in the series `success`, `client_error` and `error`."""
+    failing_calls: TimeSeries = msgspec.field(default_factory=lambda: TimeSeries(at_s=[], series=[]))
+    """The `requests_per_s` and `error_ratio` of the series `callers`. It has data only while more calls fail
+    at the callers' gateways than at the endpoints."""
     subsets: list[SubsetTraffic] = []
     """The subsets that have endpoints or signals, by name."""
 
@@ -180,6 +187,9 @@ class TrafficTable:
         self._summaries: dict[str, ServiceSummary] = {}
         self._history = SeriesStore(_METRICS, peak_metrics=("error_ratio", "p50_ms", "p99_ms"))
         self._responses = SeriesStore(("requests_per_s",), max_total_points=MAX_RESPONSE_POINTS)
+        self._calls = SeriesStore(
+            _CALL_METRICS, peak_metrics=("error_ratio",), max_total_points=MAX_RESPONSE_POINTS
+        )
 
     def update(
         self,
@@ -225,8 +235,13 @@ class TrafficTable:
             del self._summaries[name]
             self._history.record(at_s, name, {})
             self._responses.record(at_s, name, {})
+            self._calls.record(at_s, name, {})
         for name in changed:
-            self._summaries[name] = self._summary(name)
+            at_callers = self._measure_callers(name)
+            self._summaries[name] = self._summary(name, at_callers)
+            self._calls.record(
+                at_s, name, {"callers": [*map(at_callers.get, _CALL_METRICS)]} if at_callers else {}
+            )
             values = {row.cluster: _metric_values(row) for row in self._clusters(name)}
             self._history.record(at_s, name, values)
             self._responses.record(at_s, name, _response_rates(self._summaries[name]))
@@ -257,6 +272,7 @@ class TrafficTable:
             clusters=rows,
             history=history,
             responses=self._responses.read(service_name, self._responses.names(service_name), now_s, range_s),
+            failing_calls=self._calls.read(service_name, self._calls.names(service_name), now_s, range_s),
             subsets=self._subsets(service_name, summary.requests_per_s),
         )
 
@@ -292,7 +308,7 @@ class TrafficTable:
             return {}
         return figures.current_signals(self._world, ServiceKey.parse(service_name), self._silent_clusters)
 
-    def _summary(self, service_name: str) -> ServiceSummary:
+    def _summary(self, service_name: str, at_callers: dict[str, float | None]) -> ServiceSummary:
         plan = self._plans[service_name]
         signals = self._signals(service_name)
         silent, calls = self._silent_clusters, self._failing_calls.get(service_name, {})
@@ -337,28 +353,31 @@ class TrafficTable:
             affected=causes.get(health, []),
             healthy=max(0, healthy),
             total=total,
-            **self._measure_service(service_name, signals.values()),
+            silent=sum(counts.total for counts in plan.clusters.values()) - total,
+            **(at_callers or _measure(signals.values())),
         )
 
-    def _measure_service(self, service_name: str, signals: Collection[Signal]) -> dict[str, float | None]:
-        """Use the callers' results if they are worse. A request can be in both, so they are not added."""
-        at_endpoints, calls = _measure(signals), self._failing_calls.get(service_name)
+    def _measure_callers(self, service_name: str) -> dict[str, float | None]:
+        """Return the callers' results if they are worse than the endpoints'. A request can be in both."""
+        calls = self._failing_calls.get(service_name)
         if not calls:
-            return at_endpoints
+            return {}
         other_demand = {name: each for name, each in self._demand_in_effect.items() if name not in calls}
         rate = sum(offered_load(other_demand, service_name).values())
         rate += sum(signal.requests_per_second for signal in calls.values())
         error_ratio = (
             sum(signal.errors / signal.window_s for signal in calls.values()) / rate if rate else 0.0
         )
-        if error_ratio <= (at_endpoints.get("error_ratio") or 0.0):
-            return at_endpoints
+        if error_ratio <= (_measure(self._signals(service_name).values()).get("error_ratio") or 0.0):
+            return {}
         return {"requests_per_s": round(rate, 3), "error_ratio": round(error_ratio, 5)}
 
     def _clusters(self, service_name: str) -> list[ClusterTraffic]:
         plan = self._plans[service_name]
         signals = self._signals(service_name)
-        if service_name in self._failing_calls:  # a sample without failures may date from before them
+        calls = self._failing_calls.get(service_name, {})
+        if any(signal.error_ratio >= 1 - OUTAGE_RATIO for signal in calls.values()):
+            # Hardly any request reaches an endpoint, so a sample without failures may date from before that.
             signals = {cluster: signal for cluster, signal in signals.items() if signal.errors}
         planned = figures.planned_shares(
             plan, offered_load(self._demand_in_effect, service_name), self._silent_clusters

@@ -141,7 +141,7 @@ async def test_the_local_dashboard_leaves_a_manager_that_hangs(screen):
         assert await browser.run("document.title") == "gtm"
 
 
-async def test_a_search_ends_with_its_view(screen):
+async def test_a_search_stays_with_its_view(screen):
     browser, box = screen.browser, "document.querySelector('input[type=search]')"
     await screen.show("dns")
     await browser.until_text("checkout.example.org")
@@ -154,8 +154,8 @@ async def test_a_search_ends_with_its_view(screen):
     await browser.run(f"{box}.focus()")
     await browser.ask("Input.insertText", text="no such entry")
     await browser.run("history.back()")
-    await browser.until_text("checkout.example.org")
-    assert await browser.run(f"{box}.value") == ""
+    await browser.until_text("search.example.org")
+    assert await browser.run(f"{box}.value") == "search"
 
 
 async def test_leaving_a_view_cancels_its_requests(screen):

@@ -116,30 +116,23 @@ async function* events(response) {
   }
 }
 
+// Read the events after `lastId` until `signal` aborts. `onEvent` also gets a `line` event when the connection opens or ends.
 // EventSource cannot send an Authorization header. This reconnects with the last event ID as it does, so no event is lost.
-export function follow({ onState, onEntry, onReset, onLine }) {
-  const handlers = { message: onState, decision: onEntry, health: onEntry, intent: onEntry, reset: onReset };
-  const stopper = new AbortController();
-  const { signal } = stopper;
-  let resume = {};
-  async function connect() {
-    let isRefused = false;
-    try {
-      const response = await open("events", { signal, cache: "no-store", headers: { Accept: "text/event-stream", ...resume } });
-      onLine(true);
-      for await (const { event = "message", id, data } of events(response)) {
-        if (signal.aborted) return;
-        if (id) resume = { "Last-Event-ID": id };
-        // A handler's bug is reported, and does not end the stream.
-        try { if (data) handlers[event]?.(JSON.parse(data)); } catch (error) { reportError(error); }
-      }
-    } catch (error) {
-      isRefused = error instanceof Refused;
+export async function follow(lastId, onEvent, signal) {
+  if (signal.aborted) return;
+  let isRefused = false;
+  try {
+    const response = await open("events", { signal, cache: "no-store", headers: { Accept: "text/event-stream", ...(lastId && { "Last-Event-ID": lastId }) } });
+    onEvent({ event: "line", isOpen: true });
+    for await (const fields of events(response)) {
+      if (signal.aborted) return;
+      lastId = fields.id ?? lastId;
+      onEvent(fields);
     }
-    if (signal.aborted) return;
-    if (!isRefused) setTimeout(connect, RECONNECT_MS);
-    onLine(false, isRefused);
+  } catch (error) {
+    isRefused = error instanceof Refused;
   }
-  connect();
-  return () => stopper.abort();
+  if (signal.aborted) return;
+  if (!isRefused) setTimeout(() => follow(lastId, onEvent, signal), RECONNECT_MS);
+  onEvent({ event: "line", isOpen: false, isRefused });
 }

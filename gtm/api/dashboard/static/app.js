@@ -17,7 +17,8 @@ import * as map from "/dashboard/map.js";
 import * as recovery from "/dashboard/recovery.js";
 import * as rollouts from "/dashboard/rollouts.js";
 import * as services from "/dashboard/services.js";
-import { NotFound, enter } from "/dashboard/visit.js";
+import { share } from "/dashboard/stream.js";
+import { NotFound, enter, rememberSearch } from "/dashboard/visit.js";
 import { duration, isDnsOnly, missedPeers, nodeName } from "/dashboard/words.js";
 import * as whatif from "/dashboard/whatif.js";
 import * as world from "/dashboard/world.js";
@@ -70,11 +71,20 @@ function viewOf({ name, path }) {
 let isRepeatedClick = false;
 addEventListener("click", (event) => { isRepeatedClick = event.detail > 1; }, true);
 
+// Only a rejection proves that an action changed nothing.
+function failure(error) {
+  const isUnknown = !(error.status < 500);
+  const cause = error.status ? error.message : "no response arrived";
+  const isExplained = !isUnknown || (error.isFromGtm && error.status === 503);
+  return { isUnknown, refused: isExplained ? cause : `The result is unknown: ${cause}. The change may be in effect, so check this page before you repeat it.` };
+}
+
 // The functions that a view gets. They do nothing once their visit has ended.
 function controls(own) {
   const choose = (changes) => {
     if (own !== visit) return;
     own.choice = { ...own.choice, ...changes };
+    if ("text" in changes) rememberSearch(changes.text);
     draw();
     refresh("text" in changes); // while the user types, the refresh can wait for the request in flight
   };
@@ -83,10 +93,10 @@ function controls(own) {
     if (own !== visit || own.busy || isRepeatedClick) return null;
     own.busy = true;
     draw();
-    const [response, refused] = await api[send](path, body).then((value) => [value, missedPeers(value)], (error) => [null, error.message]);
+    const [response, result] = await api[send](path, body).then((value) => [value, { refused: missedPeers(value), isUnknown: false }], (error) => [null, failure(error)]);
     own.busy = false;
     api.forget();
-    choose({ refused });
+    choose(result);
     return own === visit ? response : null;
   };
   return { choose, act };
@@ -103,6 +113,7 @@ function content(freshness) {
   const width = Math.min(1170, Math.max(300, $("main").clientWidth - 58));
   try {
     return view({ status, entries, ready, path, data: loaded?.data, choice, kept, busy, ...controls(visit), mayAct: mayAct(), width,
+      now: (freshness.isGrey ? freshness.dataAt : Date.now()) / 1000, // durations stop where the page's knowledge ends
       stale: freshness.word !== "live", grey: freshness.isGrey, frozen: freshness.isFrozen, overdue: freshness.isOverdue });
   } catch (error) { // what the view drew earlier must not stay on the page
     reportError(error);
@@ -119,6 +130,7 @@ function draw() {
   const link = $("header").querySelector("[aria-current]");
   if (link !== current) link?.scrollIntoView({ block: "nearest", inline: "center" });
   current = link;
+  markHiddenLinks();
   // The key replaces the elements of an earlier visit, and with them all text that the user typed.
   render($("main"), h("div", { class: "alarms" }, [notices(state, visit, freshness)].flat().filter(Boolean)),
     h("div", { class: `view${freshness.isGrey ? " grey" : freshness.isFrozen ? " frozen" : ""}`, "data-key": visit.key }, [content(freshness)].flat(Infinity).filter(Boolean)));
@@ -129,6 +141,14 @@ function draw() {
   document.title = [{ offline: "Offline", stale: "Stale" }[freshness.word], `${incidents?.length ? `(${incidents.length}) ` : ""}${viewOf(visit)[0]}`, status?.standalone && nodeName(status), "gtm"].filter(Boolean).join(" · ");
   say(incidents ? `${headline(incidents)}. ${incidents[0]?.summary ?? ""}` : "");
   render($("footer"), status && h("p", {}, `${serverName(status)} · ${status.version} · revision ${status.position} · plan ${status.digests.plan || "none yet"}`));
+}
+
+// On a narrow screen the navigation scrolls, and an arrow marks each side that has more links.
+function markHiddenLinks() {
+  const nav = $("header").querySelector("nav");
+  if (!nav) return;
+  $("header").classList.toggle("more-before", nav.scrollLeft > 1);
+  $("header").classList.toggle("more-after", nav.scrollLeft + nav.clientWidth < nav.scrollWidth - 1);
 }
 
 const appearance = ({ word, isGrey, isOverdue }) => [word, isGrey, isOverdue].join();
@@ -242,7 +262,7 @@ function subscribe() {
   let plan = "";
   let last = 0;
   stop();
-  stop = api.follow({
+  stop = share({
     onState: (event) => {
       const now = Date.now();
       lastEventAt = state.heardAt = now;
@@ -279,18 +299,22 @@ function end() {
 addEventListener("hashchange", () => {
   if (location.hash.startsWith("#token=")) { login.start(); return; }
   if (!visit) return;
+  // An arrow key in a list that selects the page changes the URL, and the next key press belongs to the same list.
+  const list = document.activeElement.matches("main select[name]") && document.activeElement.name;
   navigate();
   draw();
   refresh(false);
   scrollTo(0, 0);
-  $("main").querySelector("h1")?.focus({ preventScroll: true });
+  ((list && $("main").querySelector(`select[name="${list}"]`)) || $("main").querySelector("h1"))?.focus({ preventScroll: true });
 });
+$("header").addEventListener("scroll", markHiddenLinks, true);
 addEventListener("resize", draw);
 // The URL fragment selects the view, so the skip link must not change it.
 document.querySelector(".skip").onclick = (event) => { event.preventDefault(); $("main").focus(); };
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", draw);
 // A frozen tab runs no timers, so it turns grey before it sleeps.
 document.addEventListener("freeze", () => { state.heardAt = lastEventAt = 0; draw(); });
+addEventListener("pagehide", () => { lastEventAt = 0; }); // a page that Back restores must subscribe again
 for (const event of ["resume", "visibilitychange"]) document.addEventListener(event, tick);
 setInterval(tick, 1000);
 login.watch({ begin, end });

@@ -28,8 +28,8 @@ function namedChecks({ checks, minimum_checks }) {
 }
 
 // The strip covers the last hour, or the time since the first result if that is shorter.
-function history(changes) {
-  const now = Math.max(Date.now() / 1000, changes.at(-1).at_s + 1);
+function history(changes, knownUntil) {
+  const now = Math.max(knownUntil, changes.at(-1).at_s + 1);
   const parts = changes.map((change, index) => [change.state, (changes[index + 1]?.at_s ?? now) - Math.max(change.at_s, now - 3600)]).filter(([, seconds]) => seconds > 0);
   const when = (at) => (now - at < 72000 ? clock(at) : new Date(at * 1000).toLocaleString([], { hour12: false }));
   return [
@@ -39,18 +39,18 @@ function history(changes) {
   ];
 }
 
-export const checkTable = (rows) =>
+export const checkTable = (rows, now) =>
   table("Checked addresses, failing ones first", ["Address", "Cluster", "State", "Witness votes", "History"], rows.map((row) => [
     [row.address || row.target, h("div", { class: "quiet small" }, row.service ? [h("a", { href: `#/services/${row.service}` }, row.service), row.address && row.target !== row.address ? `, ${row.target}` : ""] : row.target)],
-    row.cluster, tag(TONES[row.state], row.state), [row.state === "unchecked" && !row.votes.length ? "none" : votes(row.votes), namedChecks(row)], history(row.history)]));
+    row.cluster, tag(TONES[row.state], row.state), [row.state === "unchecked" && !row.votes.length ? "none" : votes(row.votes), namedChecks(row)], history(row.history, now)]));
 
-export function view({ status, data, choice, choose }) {
+export function view({ status, data, choice, choose, now }) {
   return [
     h("div", { class: "head" },
       h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "Health checks"), h("p", { class: "quiet" }, "A disputed address fails for some witnesses, but stays in rotation until a quorum agrees.")),
-      h("label", {}, "Find an address, service or cluster", h("input", { type: "search", value: choice.text ?? "", oninput: (event) => choose({ text: event.target.value }) }))),
+      h("label", {}, "Find an address, service, cluster or failure", h("input", { type: "search", value: choice.text ?? "", oninput: (event) => choose({ text: event.target.value }) }))),
     h("section", { class: "card", "aria-label": "Addresses" },
-      data?.length ? checkTable(data.slice(0, MAX_ROWS)) : h("p", { class: "quiet" }, data ? "No matching addresses." : "Loading…"),
+      data?.length ? checkTable(data.slice(0, MAX_ROWS), now) : h("p", { class: "quiet" }, data ? "No matching addresses." : "Loading…"),
       data?.length > MAX_ROWS && h("p", { class: "quiet" }, "More addresses exist. Search to narrow the list.")),
     h("section", { class: "card tall", "aria-label": "Witness status" },
       table("Witnesses", ["Witness", "Site", "Region", "State", "Cannot reach"], status.witnesses.map((row) => [row.name, row.site, row.region,

@@ -9,6 +9,7 @@ const EXPIRIES = { 900: "15 minutes", 3600: "1 hour", 14400: "4 hours", 86400: "
 const expiryOf = (choice) => choice.expiry ?? "3600";
 const drainsOf = (overrides, cluster) => overrides.filter((override) => override.cluster === cluster && override.action === "drain" && override.remaining_s !== 0);
 const isClusterWide = (drain) => !drain.service;
+const formKey = (cluster, drains) => JSON.stringify([cluster, drains.map((drain) => drain.id)]);
 
 function drainNote(cluster, overrides) {
   const drains = drainsOf(overrides, cluster.name);
@@ -63,26 +64,28 @@ export function view(page) {
   if (!mayAct) return [head, h("p", {}, "Draining needs the operator role. ", h("a", { href: "#/whatif" }, "What if"), " shows the forecast without changing traffic.")];
   const select = (event) => { location.hash = `#/drain/${encodeURIComponent(event.target.value)}`; };
   const state = cluster && standing(cluster);
+  // An action whose response was lost has taken effect once the drains differ from those that it was sent for.
+  const isSettled = choice.isUnknown && data?.drains && choice.attempted !== formKey(name, data.drains);
   return [head, h("section", { class: "card", "aria-label": "Drain" },
     h("div", { class: "head" }, h("label", {}, "Cluster", h("select", { name: "cluster", onchange: select }, h("option", { value: "" }, "Choose…"),
       status.clusters.map((option) => h("option", { value: option.name, selected: option === cluster }, option.name, drainNote(option, status.overrides))))),
     cluster && tag(state.tone, state.word)),
     cluster && (data?.unavailable ? h("p", { class: "alarm", role: "alert" }, prose(data.unavailable)) : data ? change(name, page) : h("p", { class: "quiet" }, "Computing…")),
-    choice.refused && h("p", { class: "alarm", role: "alert" }, prose(choice.refused)))];
+    choice.refused && !isSettled && h("p", { class: "alarm", role: "alert" }, prose(choice.refused)))];
 }
 
 function change(name, page) {
-  const { data: { existing, drains, request, send, expiry, preview }, choice, choose, act, kept } = page;
+  const { data: { existing, drains, request, send, expiry, preview }, choice, choose, act, kept, grey } = page;
   const verb = drains.length ? "Undrain" : "Drain";
   // The form stays disabled from its submission until the page shows the opposite action.
-  const key = JSON.stringify([name, drains.map((drain) => drain.id)]);
+  const key = formKey(name, drains);
   if (choice.sent !== key) delete choice.sent;
-  const blocked = preview.refused.length > 0 || choice.sent === key || expiry !== expiryOf(choice);
+  const blocked = grey || preview.refused.length > 0 || choice.sent === key || expiry !== expiryOf(choice);
   const submit = async (event) => {
     event.preventDefault();
     if (blocked) return;
     const reason = new FormData(event.target).get("reason");
-    choose({ sent: key });
+    choose({ sent: key, attempted: key, refused: "" });
     if (!(await act("overrides", { ...request, reason }, send))) choose({ sent: "" });
   };
   return [

@@ -63,7 +63,7 @@ export function view(page) {
 const result = (outcome) => tag(OUTCOMES[outcome] ?? "bad", outcome);
 const seconds = (value) => (value === null || value === undefined ? "–" : `${Math.round(value * 10) / 10} s`);
 
-function next({ status, stale, data, choice, choose, act }) {
+function next({ status, stale, grey, data, choice, choose, act }) {
   const { judged, scenario, plans } = data;
   const current = judged && data.of === choice.scenario;
   const begin = async (event) => {
@@ -83,7 +83,7 @@ function next({ status, stale, data, choice, choose, act }) {
       outcome(judged.forecast.changes, judged.verdict),
       h("form", { class: "choices", onsubmit: begin },
         h("label", {}, "Reason (saved in the report)", h("input", { name: "reason", required: true, maxlength: 200 })),
-        h("button", { class: "main", disabled: judged.refusals.length > 0 }, `Start “${judged.scenario.title}”`)),
+        h("button", { class: "main", disabled: grey || judged.refusals.length > 0 }, `Start “${judged.scenario.title}”`)),
     ]);
 }
 

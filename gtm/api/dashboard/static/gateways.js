@@ -10,7 +10,7 @@ const ORDER = Object.keys(STATES);
 // Show a prefix that is long enough to compare. The full value stays available.
 const digest = (text) => h("code", { title: text }, text.slice(0, 8) || "none");
 
-export function view({ status, choice, choose, stale }) {
+export function view({ status, choice, choose, stale, now }) {
   const rows = [...status.gateways].sort((a, b) => ORDER.indexOf(a.state) - ORDER.indexOf(b.state));
   const behind = rows.filter((row) => row.state !== "SYNCED");
   const shown = choice.behind ? behind : rows;
@@ -24,6 +24,6 @@ export function view({ status, choice, choose, stale }) {
     rows.length > 0 && h("section", { class: "card", "aria-label": "Gateways" },
       h("div", { class: "choices" }, h("button", { type: "button", "aria-pressed": String(Boolean(choice.behind)), onclick: () => choose({ behind: !choice.behind }) }, "Show only unsynced gateways")),
       table("Gateways by state", ["Gateway", "Cluster", "State", "Since", "Applied", "Desired"], shown.slice(0, 500).map((row) => [row.gateway, row.cluster, tag(...STATES[row.state]),
-        row.since_s ? duration(Date.now() / 1000 - row.since_s) : "", digest(row.applied), digest(row.wanted)]))),
+        row.since_s ? duration(now - row.since_s) : "", digest(row.applied), digest(row.wanted)]))),
   ];
 }

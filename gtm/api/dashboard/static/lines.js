@@ -102,6 +102,6 @@ export function lines({ series: all, label, unit, top = 0, span = null, marks: a
 export const pointsOf = (history, line, metric, scale = 1) => line.values[metric].map((y, index) => [history.at_s[index], y === null ? null : y * scale]);
 export const spanOf = (history) => [history.at_s[0], history.at_s.at(-1)];
 
-// Chart one metric of a history from the API.
-export const chart = (history, metric, { scale, colours = (_name, index) => `c${index % 8}`, ...rest }) =>
-  lines({ ...rest, span: spanOf(history), series: history.series.map((line, index) => ({ name: line.name, colour: colours(line.name, index), points: pointsOf(history, line, metric, scale) })) });
+// Chart one metric of a history from the API. The series in `before` come first.
+export const chart = (history, metric, { scale, colours = (_name, index) => `c${index % 8}`, before = [], ...rest }) =>
+  lines({ ...rest, span: spanOf(history), series: [...before, ...history.series.map((line, index) => ({ name: line.name, colour: colours(line.name, index), points: pointsOf(history, line, metric, scale) }))] });

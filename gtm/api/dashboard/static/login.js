@@ -64,6 +64,7 @@ function reject(token, error, isNew = false) {
 // Verify a token, and show the dashboard unless a logout or another login came in between.
 async function logIn(token, isNew) {
   const loginId = ++latestLoginId;
+  if (isNew && !token) throw new InvalidToken("the token is empty");
   if (savedToken.fault(token)) throw new InvalidToken(savedToken.fault(token));
   let session;
   try {

@@ -38,7 +38,7 @@ const affects = ({ services, clusters }, { chosen, service }) =>
   services.length ? services.includes(chosen) : clusters.some((name) => name in service.plan.clusters);
 
 export function view(page) {
-  const { status, path, data, choice, choose, entries } = page;
+  const { status, path, data, choice, choose, entries, now } = page;
   if (!path[1]) return list.view(page);
   const plan = data?.service.plan;
   const head = h("div", { class: "head" }, h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, path.slice(0, 2).join("/")),
@@ -52,11 +52,11 @@ export function view(page) {
     h("div", { class: "head" }, h("h2", { id: "shares" }, "Traffic split"), !dnsOnly && h("p", { class: "quiet small" }, "Thick bar: planned. Thin bar: where clients arrive, smoothed over up to 5 min.")), shares(data, status.clusters));
   return [
     head,
-    incidentList(status.incidents.filter((incident) => incident.services.includes(data.chosen))),
-    activityList(status.activity.filter((activity) => affects(activity, data))),
+    incidentList(status.incidents.filter((incident) => incident.services.includes(data.chosen)), now),
+    activityList(status.activity.filter((activity) => affects(activity, data)), now),
     singleActiveTable(status.single_active?.filter((group) => group.services.includes(data.chosen))),
     data.rollout && rolloutCard(data.rollout),
-    dnsOnly ? [addresses(data), split] : [traffic(data.measured, status, marks), responses(data.measured, marks), subsets(data.measured)],
+    dnsOnly ? [addresses(data, now), split] : [traffic(data.measured, status, marks), responses(data.measured, marks), subsets(data.measured)],
     h("section", { class: "card", "aria-labelledby": "changes" },
       h("div", { class: "head" }, h("h2", { id: "changes" }, "Recent changes"), h("p", { class: "quiet small" }, "The charts mark changes with dashed lines.")),
       eventList(data.events, LISTED_EVENTS)),
@@ -64,7 +64,7 @@ export function view(page) {
     h("section", { class: "card", "aria-labelledby": "lately" }, h("div", { class: "head" }, h("h2", { id: "lately" }, `Traffic from ${sourceName(data.source)}`), h("p", { class: "quiet small" }, dnsOnly ? "The planned split, kept for one hour." : "Wide line: planned. Thin line: where clients arrive, smoothed over up to 5 min. Kept for one hour.")),
       lately(data, entries, status.clusters, Math.min(3600, rangeOf(choice)), marks, dnsOnly)),
     !dnsOnly && h("section", { class: "card", "aria-labelledby": "health" }, h("h2", { id: "health" }, "Health"), health(data.service, status),
-      data.checks.length > 0 && checkTable(data.checks)),
+      data.checks.length > 0 && checkTable(data.checks, now)),
     h("section", { class: "card", "aria-labelledby": "why" },
       h("div", { class: "head" }, h("h2", { id: "why" }, "Routing explanation"), h("label", {}, "Source", h("select", { onchange: (event) => choose({ source: event.target.value }) }, data.rows.map((row) => h("option", { value: row.source, selected: row.source === data.source }, sourceName(row.source)))))),
       explanation(data.lines, data.chosen)),
@@ -72,10 +72,10 @@ export function view(page) {
 }
 
 // Without gateways, the checks are all that gtm measures.
-function addresses({ checks, service: { standing } }) {
+function addresses({ checks, service: { standing } }, now) {
   const facts = groupBy(standing.filter((row) => row.penalty || row.out_s !== null), (row) => row.cluster);
   return h("section", { class: "card", "aria-labelledby": "addresses" }, h("h2", { id: "addresses" }, "Addresses"),
-    checks.length ? checkTable(checks) : h("p", { class: "quiet" }, "The service has no addresses."),
+    checks.length ? checkTable(checks, now) : h("p", { class: "quiet" }, "The service has no addresses."),
     facts.map(([cluster, rows]) => h("div", { class: "choices small" }, h("strong", {}, cluster), flapping(rows, false))));
 }
 

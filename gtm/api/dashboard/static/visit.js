@@ -14,6 +14,9 @@ function parse(hash) {
   }
 }
 
+// The search text belongs to the entry in the browser's history, so Back restores it.
+export const rememberSearch = (text) => history.replaceState({ text }, "");
+
 let visits = 0;
 
 export function enter(hash) {
@@ -22,7 +25,7 @@ export function enter(hash) {
     ...parse(hash),
     hash,
     key: String(++visits),
-    choice: {}, // the user's choices, changed with `choose`
+    choice: { ...history.state }, // the user's choices, changed with `choose`
     kept: {}, // whatever the view remembers between refreshes
     enteredAt: Date.now(),
     loaded: null, // the latest result of the view's `load`, and its time

@@ -29,6 +29,7 @@ async function everyLoss(api, draw) {
 }
 
 const activeNames = (status) => status.clusters.filter((cluster) => cluster.state === "active").map((cluster) => cluster.name);
+const isLost = (status, name) => status.clusters.some((cluster) => cluster.name === name && cluster.liveness === "LOST");
 // A selected cluster may have been removed or renamed since.
 const selection = (choice, status) => (choice.gone ?? []).filter((name) => activeNames(status).includes(name));
 
@@ -43,6 +44,7 @@ export function view(page) {
   const [names, gone, way] = [activeNames(status), selection(choice, status), choice.way ?? "without"];
   const { results = {}, count = 0, at = 0 } = kept.losses ?? {};
   const toggle = (name) => choose({ gone: gone.includes(name) ? gone.filter((other) => other !== name) : [...gone, name] });
+  const losesAll = way === "without" && names.every((name) => gone.includes(name) || isLost(status, name));
   const isLoaded = data?.one && data.gone.join() === gone.join() && data.way === way;
   return [
     h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "Forecast a cluster loss or drain"), h("p", { class: "quiet" }, "Forecasts use the same logic as live routing. They do not change traffic.")),
@@ -54,7 +56,8 @@ export function view(page) {
       h("fieldset", { class: "choices" }, h("legend", { class: "spoken" }, "Clusters"), names.map((name) => h("button", { type: "button", "aria-pressed": String(gone.includes(name)), onclick: () => toggle(name) }, name)),
         h("select", { "aria-label": "Scenario", onchange: (event) => choose({ way: event.target.value }) }, Object.entries(WAYS).map(([key, text]) => h("option", { value: key, selected: key === way }, text)))),
       gone.length > 0 && (isLoaded
-        ? [verdict(data.one.verdict, page), way === "drain" && slider(choice, choose), impact(data.one.impact), outcome(data.one, data.one.verdict, way === "drain" ? far(choice) : 1)]
+        ? [verdict(data.one.verdict, page), way === "drain" && slider(choice, choose),
+          losesAll ? h("p", { class: "alarm" }, "All traffic is lost, because no cluster remains.") : impact(data.one.impact), outcome(data.one, data.one.verdict, way === "drain" ? far(choice) : 1)]
         : h("p", { class: "quiet" }, "Computing…"))),
   ];
 }
@@ -72,7 +75,7 @@ function lossTable(names, results, page) {
   const dnsOnly = isDnsOnly(page.status);
   return table("Losing one cluster at a time", ["Lost cluster", "Result", ...(dnsOnly ? [] : ["Highest remaining utilization"]), h("span", { class: "spoken" }, "Details")], names.map((name) => {
     const fullest = results[name].totals.filter((row) => row.limit).sort((a, b) => b.after / b.limit - a.after / a.limit)[0];
-    return [name, verdictTag(results[name].verdict, page), ...(dnsOnly ? [] : [fullest ? `${fullest.cluster}: ${Math.round((100 * fullest.after) / fullest.limit)} % of its limit` : "unknown"]),
+    return [name, isLost(page.status, name) ? tag("bad", "already lost") : verdictTag(results[name].verdict, page), ...(dnsOnly ? [] : [fullest ? `${fullest.cluster}: ${Math.round((100 * fullest.after) / fullest.limit)} % of its limit` : "unknown"]),
       h("button", { type: "button", class: "plain", "aria-label": `Details of losing ${name}`, onclick: () => page.choose({ gone: [name], way: "without" }) }, "Details")];
   }));
 }

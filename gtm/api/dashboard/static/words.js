@@ -105,8 +105,14 @@ export const few = (items, what, form = "rows") =>
 const MAX_PHONE_COLUMNS = 3;
 const headText = (head) => (head.nodeName === "TH" ? head.dataset.label : head.textContent ?? head);
 
+// A row keeps its elements when the rows move, so that a click cannot land on another row's link.
+function rowKey([first]) {
+  const name = [first].flat(Infinity).find(Boolean);
+  return name?.textContent ?? name;
+}
+
 export const table = (caption, heads, rows) =>
   h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": caption },
     h("table", { class: heads.length > MAX_PHONE_COLUMNS && "stacks" }, h("caption", {}, caption),
       h("thead", {}, h("tr", {}, heads.map((head) => (head.nodeName === "TH" ? head : h("th", { scope: "col" }, head))))),
-      h("tbody", {}, rows.map((row) => h("tr", {}, row.map((cell, index) => (index ? h("td", { "data-label": headText(heads[index]) }, cell) : h("th", { scope: "row" }, cell))))))));
+      h("tbody", {}, rows.map((row) => h("tr", { "data-key": rowKey(row) }, row.map((cell, index) => (index ? h("td", { "data-label": headText(heads[index]) }, cell) : h("th", { scope: "row" }, cell))))))));

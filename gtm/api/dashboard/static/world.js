@@ -22,7 +22,7 @@ export async function load(api) {
 // The incidents and clusters come from the status, so they show even if `load` fails.
 export const worksWithoutData = true;
 
-export function view({ status, data, mayAct, width, grey, frozen, overdue }) {
+export function view({ status, data, mayAct, width, grey, frozen, overdue, now }) {
   const flows = data?.flows ?? [];
   const many = status.clusters.length > FEW;
   const total = flows.reduce((sum, flow) => sum + (flow.requests_per_s ?? 0), 0);
@@ -38,14 +38,14 @@ export function view({ status, data, mayAct, width, grey, frozen, overdue }) {
       h("h1", { tabindex: "-1" }, headline(status.incidents), status.nodes?.some((node) => node.open_incidents) ? " on this node" : ""),
       h("p", { class: "quiet" }, `${health} · ${status.services} ${status.services === 1 ? "service" : "services"}`, total && status.etcd_connected ? ` · ${number(total)} requests/s of demand (smoothed${active.some(isSilent) ? ", without silent clusters" : ""})` : "",
         status.settled ? "" : " · changes in progress")),
-    incidentList(status.incidents),
-    activityList(status.activity),
+    incidentList(status.incidents, now),
+    activityList(status.activity, now),
     singleActiveTable(status.single_active),
     status.nodes?.length > 1 && h("section", { class: "card", "aria-labelledby": "nodes" }, h("h2", { id: "nodes" }, "Nodes"),
       table("This node and its peers", ["Node", "DNS", "State", "Incidents", "Details"], status.nodes.map((node) => nodeRow(node, status)))),
     data?.checks.length > 0 && h("section", { class: "card", "aria-labelledby": "addresses" },
       h("div", { class: "head" }, h("h2", { id: "addresses" }, "Addresses"), data.checks.length > LISTED_ADDRESSES && h("a", { href: "#/checks" }, "All addresses")),
-      checkTable(data.checks.slice(0, LISTED_ADDRESSES))),
+      checkTable(data.checks.slice(0, LISTED_ADDRESSES), now)),
     h("section", { class: "card", "aria-labelledby": "flows" },
       h("div", { class: "head" }, h("h2", { id: "flows" }, many ? "Traffic flow by region" : "Traffic flow", !status.etcd_connected && " (last known)"), legend(status)),
       flows.length ? flowPicture(flows, status.clusters, width) : h("p", { class: "quiet" }, !data ? (overdue ? "No data has arrived." : "Loading…") : status.services ? "No traffic is routed to any cluster." : "No services are defined yet. Run gtm apply -f FILE"),
@@ -55,7 +55,7 @@ export function view({ status, data, mayAct, width, grey, frozen, overdue }) {
         table(`Planned share of each source's ${hasDemand ? "demand" : "traffic"}, by cluster`, ["Source", "Cluster", "Share", ...(hasDemand ? ["Requests/s (smoothed)"] : []), "Services"],
           largest(flows).map((flow) => [sourceCell(flow.source), flow.cluster, `${flow.share} %`, ...(hasDemand ? [flowRate(flow)] : []), String(flow.services)])))),
     h("section", { "aria-labelledby": "clusters", class: "lead" }, h("h2", { id: "clusters" }, "Clusters"),
-      h("div", { class: "grid" }, shown(status).map((cluster) => card(cluster, flows, mayAct))),
+      h("div", { class: "grid" }, shown(status).map((cluster) => card(cluster, flows, mayAct, status.incidents))),
       many && h("details", {}, h("summary", {}, `All ${status.clusters.length} clusters`), h("div", { class: "card" },
         table("Clusters", ["Cluster", "Region", "State", "Healthy endpoints", ...(hasGateways ? ["Gateways in rotation"] : [])], status.clusters.map((cluster) => {
           const { tone, word } = standing(cluster);
@@ -98,10 +98,13 @@ const shown = ({ clusters }) => {
 const legend = (status) =>
   h("p", { class: "legend" }, [["good", "healthy"], ["held", isDnsOnly(status) ? "degraded" : "stale or degraded"], ["bad", status.etcd_connected ? "out of rotation" : "unreachable"], ["idle", isDnsOnly(status) ? "set by an operator" : "set by an operator, or old data"]].map(([tone, text]) => h("span", {}, h("i", { class: tone }), text)));
 
-function card(cluster, flows, mayAct) {
+function card(cluster, flows, mayAct, incidents) {
   const { tone, word, text } = standing(cluster);
   const rate = flows.filter((flow) => flow.cluster === cluster.name).reduce((sum, flow) => sum + (flow.requests_per_s ?? 0), 0);
   const silent = isSilent(cluster);
+  const isDrained = ["draining", "drained"].includes(word);
+  // A drain does not end errors that a change caused, or that all clusters share. Their incident names the next step.
+  const hasErrors = word === "failing" && incidents.some(({ kind, clusters }) => kind === "service-errors" && clusters.includes(cluster.name));
   const details = [cluster.region, !silent && cluster.unknown && `${cluster.unknown} unknown`, !silent && cluster.passive_replicas && `${cluster.passive_replicas} on standby`, cluster.has_agent && `${gatewayCount(cluster)} gateways in rotation`, !silent && rate && `${number(rate)} requests/s planned`];
   return h("article", { class: `card cluster ${tone}`, "data-key": cluster.name },
     h("div", { class: "head" }, h("h3", {}, cluster.name), tag(tone, word)),
@@ -110,5 +113,5 @@ function card(cluster, flows, mayAct) {
     h("p", { class: "quiet small" }, details.filter(Boolean).join(" · ")),
     tone !== "good" && h("p", { class: "small" }, text),
     cluster.health.services.map((service) => h("a", { class: "small", href: `#/services/${service}` }, service)),
-    mayAct && h("p", { class: "small" }, h("a", { href: `#/drain/${encodeURIComponent(cluster.name)}` }, `${["draining", "drained"].includes(word) ? "Undrain" : "Drain"} ${cluster.name}…`)));
+    mayAct && !hasErrors && h("p", { class: "small" }, h("a", { href: `#/drain/${encodeURIComponent(cluster.name)}` }, `${isDrained ? "Undrain" : "Drain"} ${cluster.name}…`)));
 }

@@ -2,6 +2,7 @@
 """The server's verdict on each cluster's health."""
 
 import pytest
+from msgspec.structs import replace
 
 from gtm.control.views.cluster_health import with_health
 from gtm.control.views.fleet import cluster_views
@@ -14,9 +15,14 @@ from tests.support import single_active_fleet, targets
 from tests.unit.routing.worlds import world
 
 
+def health(state, services=()):
+    plan = compute_plan(state)[0]
+    rows = with_health(cluster_views(state, plan), state, plan, services)
+    return {row.name: row.health for row in rows}
+
+
 def labels(state, services=()):
-    rows = with_health(cluster_views(state, compute_plan(state)[0]), state, services)
-    return {row.name: row.health.label for row in rows}
+    return {name: each.label for name, each in health(state, services).items()}
 
 
 def override(action, at, **fields):
@@ -47,3 +53,18 @@ def test_an_expired_drain_or_that_of_one_service_does_not_label_the_cluster(fiel
 def test_a_cluster_in_which_requests_fail_is_not_healthy():
     failing = ServiceSummary(service="a/b", hosts=(), health="failing", affected=["us"], healthy=1, total=1)
     assert labels(world(Routing()), [failing]) == {"ap": "healthy", "eu": "healthy", "us": "failing"}
+
+
+@pytest.mark.parametrize("age_s", [20, 60], ids=["draining", "drained"])
+def test_a_drained_primary_must_stay_up_while_its_standby_is_down(age_s):
+    service = targets.service(
+        {"strategy": "failover", "order": ["fra", "nyc"]},
+        targets=[{"cluster": "fra", "address": targets.FRA1}, {"cluster": "nyc", "address": targets.NYC}],
+    )
+    state = targets.fleet(service)
+    drain = replace(override(Action.DRAIN, state.clock - age_s, step=0.1, every_s=5), cluster="fra")
+    state = state.evolve(overrides=Map({"a": drain}))
+    assert health(targets.voted(state, targets.results()))["fra"].level == "neutral"
+    primary = health(targets.voted(state, targets.results(targets.NYC)))["fra"]
+    assert primary.level == "warning"
+    assert primary.summary.startswith("It still gets 100 % of the traffic of shop/web, so it must stay up.")

@@ -168,3 +168,12 @@ def test_a_service_fails_while_an_incident_says_that_clients_cannot_reach_it(kin
     for at_s, (incidents, expected) in enumerate([([], "healthy"), ([incident], health), ([], "healthy")]):
         table.update(at_s, world, plan, in_outage=services_in_outage(incidents))
         assert table.service(str(WEB), at_s, 60).summary.health == expected
+
+
+def test_checks_are_found_by_their_state_failure_and_host():
+    world, table = targets.voted(targets.fleet(), targets.results(FRA1), "abc"), CheckTable()
+    plan = compute_plan(world)[0]
+    table.update(0, world, plan)
+    for text in ("503", "Unhealthy"):
+        assert [row.address for row in table.rows(search=text)] == [FRA1]
+    assert table.rows(search=plan.services["shop/web"].hosts[0]) == table.rows("shop/web")

@@ -34,7 +34,8 @@ def named_check_stopped():
 
 
 def fra_row(world):
-    rows = with_health(cluster_views(world, compute_plan(world)[0]), world, ())
+    plan = compute_plan(world)[0]
+    rows = with_health(cluster_views(world, plan), world, plan, ())
     return next(row for row in rows if row.name == "fra")
 
 
