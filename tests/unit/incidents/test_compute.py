@@ -126,6 +126,16 @@ def test_a_dead_standby_and_a_manual_failback():
     assert incident.summary.startswith("the standby us is out of rotation")
 
 
+def test_a_cluster_that_is_named_standby_is_not_called_that_twice():
+    routing = Routing(strategy="failover", order=("eu", "standby"))
+    fleet = ScriptedFleet({"eu": "eu", "standby": "us"}, PLANNERS, routing=routing)
+    fleet.set_backends("standby", healthy=False)
+    fleet.run(10)
+    (incident,) = of(fleet)
+    assert incident.summary.startswith("standby is out of rotation")
+    assert "cannot fail over" in incident.effect
+
+
 def test_a_drain_and_its_return_are_no_incident():
     fleet = scripted()
     now = fleet.world.clock
