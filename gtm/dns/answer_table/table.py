@@ -18,6 +18,7 @@ import msgspec
 
 from gtm.dns.answer_table.lazy_dict import LazyDict
 from gtm.dns.answer_table.record_bundle import RecordsByDigest, bundle_parts, open_bundle
+from gtm.dns.answer_table.rollback_format import with_inline_records, without_inline_records
 from gtm.dns.answer_table.steering import Shares, SteeredSet, interleave
 from gtm.dns.answer_table.zone_nodes import ZoneNodes
 from gtm.dns.geo.ranges import ClientLocalities, IPAddress, pack_intervals, unpack_intervals
@@ -31,10 +32,11 @@ lazy from gtm.dns.answer_table.provenance import TableInputs
 
 _MAGIC = b"GTMANSWR"
 _FORMAT = 3
+_ROLLBACK_FORMAT = 2
 _MAX_DECODED_SETS = 4096
 _READABLE_FORMATS = (1, 2, 3)
-"""Format 1 stored each address family of a steered name in full. Formats 1 and 2 had no static records apart
-from the body, so all their nodes are read as the overlay."""
+"""Format 1 stored each address family of a steered name in full. Earlier releases had no static records apart
+from the body, so all the nodes that they wrote are read as the overlay."""
 _DAMAGED = "the answer table is damaged (wrong checksum); publish it again"
 
 _SAME_AS_A_MARKER = b"\xc1"
@@ -337,11 +339,17 @@ class AnswerTable:
         bundle = bundle_parts(self.static_records()) if with_records else ()
         return b"".join((header, *self.body_parts(), *bundle))
 
+    def to_rollback_bytes(self) -> bytes:
+        """Serialize the table so that 0.9.0 can read it too. The caller must also store `static_records`."""
+        body = with_inline_records(self._encoded, self.static_records())
+        return _HEADER.pack(_MAGIC, _ROLLBACK_FORMAT, self.serial, self.not_ready, digest_of(body)) + body
+
     @classmethod
     def from_bytes(cls, data: bytes, find_records: RecordSource | None = None) -> Self:
-        """Parse the output of `to_bytes`. Raises AnswerTableError if it is corrupt or unsupported.
+        """Parse the output of `to_bytes` or `to_rollback_bytes`.
 
-        `find_records` supplies the static records if `data` has none.
+        `find_records` supplies the static records if `data` has no bundle of them. Raises AnswerTableError if
+        the data is corrupt or unsupported.
         """
         if len(data) < _HEADER.size + _BODY_SIZE.size:
             raise AnswerTableError("the answer table is truncated; publish it again")
@@ -349,10 +357,10 @@ class AnswerTable:
         if magic != _MAGIC or version not in _READABLE_FORMATS:
             raise AnswerTableError(f"not an answer table of format {_FORMAT}; publish it again")
         encoded = data[_HEADER.size :]
-        if version < 3:
-            encoded = _BODY_SIZE.pack(len(encoded)) + encoded
-        if digest_of(_split_body(encoded)[0]) != checksum:
+        if digest_of(encoded if version < _FORMAT else _split_body(encoded)[0]) != checksum:
             raise AnswerTableError(_DAMAGED)
+        if version < _FORMAT:
+            encoded = _from_earlier_format(encoded)
         return cls.from_encoded_body(encoded, serial, not_ready=bool(not_ready), find_records=find_records)
 
     @classmethod
@@ -405,6 +413,14 @@ def _split_body(encoded: bytes) -> tuple[bytes, bytes]:
     """Return the table body, and the bundle of static records that follows it."""
     end = _BODY_SIZE.size + _BODY_SIZE.unpack_from(encoded)[0]
     return encoded[_BODY_SIZE.size : end], encoded[end:]
+
+
+def _from_earlier_format(encoded: bytes) -> bytes:
+    try:
+        body = without_inline_records(encoded)
+    except ValueError as error:
+        raise AnswerTableError(f"the answer table can't be read: {error}; publish it again") from error
+    return _BODY_SIZE.pack(len(body)) + body
 
 
 def _checked_records(bundle: bytes) -> RecordsByDigest:

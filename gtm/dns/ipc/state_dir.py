@@ -3,6 +3,9 @@
 
 It holds the last answer table, the node's cookie secret, and each worker's socket and PID file. A valid table
 is never deleted, because workers and nodes start from it.
+
+The previous release must start from the table too, after a rollback. It needs all static records in the
+table's own file, so a table with large zones gets that form only when the node stops.
 """
 
 import contextlib
@@ -26,6 +29,8 @@ COOKIE_FILE = "cookie.key"
 SUPERVISED_FILE = "supervised"
 """It holds the digest of a worker's table. Its modification time is the uptime of the last command."""
 _SECRET_AGE_S = 86400.0
+_MAX_INLINE_RECORD_BYTES = 1024 * 1024
+"""About 30,000 records. Every failover writes them again, which takes some milliseconds."""
 
 
 def save_table(
@@ -37,10 +42,11 @@ def save_table(
     Without `verify`, the static records that are already saved are not read.
     """
     records = table.static_records()
+    data = table.to_bytes(with_records=False) if _has_large_zones(table) else table.to_rollback_bytes()
     try:
         new_files = save_records(state_dir, records, verify=verify)
         with replacing(state_dir / TABLE_FILE, "table.next") as temporary:
-            write_file(temporary, table.to_bytes(with_records=False), fsync=False)
+            write_file(temporary, data, fsync=False)
             if source_data_age_s > 0:
                 mtime = time.time() - source_data_age_s
                 os.utime(temporary, (mtime, mtime))
@@ -49,6 +55,28 @@ def save_table(
         raise
     prune_records(state_dir, records)
     return new_files
+
+
+def _has_large_zones(table: AnswerTable) -> bool:
+    return sum(len(static.data) for static in table.static_records().values()) > _MAX_INLINE_RECORD_BYTES
+
+
+def stage_rollback_table(state_dir: Path) -> Path | None:
+    """Copy the saved table in a form that the previous release reads, and return the file to rename over it.
+
+    The copy has the table's age. Return None if none is needed. Raises OSError or AnswerTableError.
+    """
+    table = load_table(state_dir)
+    if table is None or not _has_large_zones(table):
+        return None
+    staged, mtime = state_dir / "table.rollback", (state_dir / TABLE_FILE).stat().st_mtime
+    try:
+        write_file(staged, table.to_rollback_bytes())
+        os.utime(staged, (mtime, mtime))
+    except OSError:
+        staged.unlink(missing_ok=True)
+        raise
+    return staged
 
 
 def _prune_unused_records(state_dir: Path) -> None:

@@ -93,7 +93,7 @@ class StaticRecords(Mapping[bytes, Node]):
     def with_node(self, name: bytes, node: Node) -> StaticRecords:
         """Return a copy with another node for a name. The node must keep all of the name's record types."""
         index = crc32(name) & self._mask
-        shards = [self._part(each) for each in range(self._mask + 1)]
+        shards = self.encoded_shards()
         shards[index] = _encode({**self._shard(index), name: node})
         summary = msgspec.structs.replace(
             self.summary,
@@ -101,6 +101,10 @@ class StaticRecords(Mapping[bytes, Node]):
             record_count=self.summary.record_count + _record_count(node) - _record_count(self[name]),
         )
         return StaticRecords(_join(shards, summary, len(self)))
+
+    def encoded_shards(self) -> list[Buffer]:
+        """Return each shard as a MessagePack map from name to Node."""
+        return [self._part(index) for index in range(self._mask + 1)]
 
     @property
     def summary(self) -> Summary:

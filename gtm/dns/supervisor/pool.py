@@ -309,6 +309,8 @@ class WorkerPool:
         await cancel_and_wait(*self._tasks)
         self._tasks = []
         await self._saver.finish()
+        if self._locks and self._has_workers and not self._is_early:
+            await self._saver.prepare_rollback()
         await self.notifier.close()
         if self._has_workers and not self.keeps_workers:
             await asyncio.gather(*(slot.quit() for slot in self._slots))

@@ -14,11 +14,12 @@ from pathlib import Path
 
 import structlog
 
-from gtm.dns.answer_table.table import AnswerTable
-from gtm.dns.ipc.state_dir import confirm_table, flush_table, save_table
+from gtm.dns.answer_table.table import AnswerTable, AnswerTableError
+from gtm.dns.ipc.state_dir import TABLE_FILE, confirm_table, flush_table, save_table, stage_rollback_table
 from gtm.runtime.waiting import wait_for_event
 
 WRITE_TIMEOUT_S = 1.0
+_ROLLBACK_TIMEOUT_S = 5.0
 
 _log = structlog.get_logger()
 
@@ -69,6 +70,23 @@ class TableSaver:
             with suppress(TimeoutError):
                 async with asyncio.timeout(WRITE_TIMEOUT_S):
                     await self._write_one()
+
+    async def prepare_rollback(self) -> None:
+        """Make the saved table readable for the previous release. Call this after `finish`.
+
+        The thread does not rename the file, because after a timeout it could replace a successor's table.
+        """
+        if self._is_hung:
+            return
+        try:
+            async with asyncio.timeout(_ROLLBACK_TIMEOUT_S):
+                staged = await asyncio.wrap_future(self._thread.submit(stage_rollback_table, self._state_dir))
+            if staged:
+                staged.replace(self._state_dir / TABLE_FILE)
+        except (OSError, AnswerTableError) as error:
+            reason = str(error) or "the write timed out"
+            effect = "after a rollback, this node answers only once it has compiled its zones"
+            _log.warning("dns_table_not_saved_for_rollback", reason=reason, effect=effect)
 
     async def _write_all(self) -> None:
         while True:

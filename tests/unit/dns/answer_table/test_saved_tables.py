@@ -76,6 +76,14 @@ def test_the_size_of_the_body_does_not_depend_on_the_static_records():
     assert large.digest != estate().digest
 
 
+@pytest.mark.parametrize("name_count", [0, 500])
+def test_a_saved_table_keeps_its_digest_and_its_static_records_apart(name_count, tmp_path):
+    table = estate(more="".join(f"host{number} A 192.0.2.1\n" for number in range(name_count)))
+    table = table.with_challenges({b"\5other\4test\0": {b"\17_acme-challenge\5other\4test\0": (b"\1x",)}})
+    save_table(tmp_path, table)
+    assert load_table(tmp_path).to_bytes() == table.to_bytes()
+
+
 def test_only_an_edit_writes_static_records_and_it_removes_the_old_ones(tmp_path):
     assert len(save_table(tmp_path, estate())) == 2
     files = record_files(tmp_path)
