@@ -7,12 +7,14 @@ report, so that a caller may stop a server as soon as the response says that it 
 
 import asyncio
 import dataclasses
+import os
 from collections.abc import Callable
 from functools import partial
 from typing import Annotated
 from weakref import WeakKeyDictionary
 
 import msgspec
+from aiohttp import web
 
 from gtm.api.adapter import Routes, require_reason, service_in_path
 from gtm.api.handlers.changes import ReasonedRequest
@@ -28,7 +30,7 @@ from gtm.control.safety.commit import commit_change, state_of
 from gtm.control.safety.runner import run_in_turn
 from gtm.control.servers import edits
 from gtm.control.servers.edits import AddOptions, ServerEdit, ServerRef
-from gtm.control.servers.foreign_addresses import why_foreign
+from gtm.control.servers.foreign_addresses import RequestSource, why_foreign
 from gtm.control.servers.observation import observe
 from gtm.control.writes import audit_store
 from gtm.control.writes.file_ownership import check_file_owned
@@ -38,12 +40,14 @@ from gtm.model.hold import HoldKind
 from gtm.model.ids import ClusterName, ServiceKey
 from gtm.model.plan import RoutingPlan
 from gtm.model.server_state import ServerState
+from gtm.model.syntax.special_addresses import connected_address
 from gtm.model.world import World
 from gtm.policy.analysis.servers import findings_about
 from gtm.runtime.retry import Backoff
 from gtm.store.protocol import Store
 
 _RETRY_FOR_S = 60.0
+_PROXY_HEADERS = ("Forwarded", "Via", "X-Forwarded-For", "X-Real-IP")
 _turns = WeakKeyDictionary[Store, asyncio.Lock]()
 """One manager's edits take turns, so that only different managers can conflict."""
 
@@ -83,9 +87,19 @@ routes = Routes()
 
 @routes.post("servers/{namespace}/{name}/add", REASON_IF_FORCED, scope=service_in_path)
 async def add_server(
-    manager: ApiBackend, key: ServiceKey, body: AddServerRequest, actor: Actor, caller: Caller
+    manager: ApiBackend,
+    key: ServiceKey,
+    body: AddServerRequest,
+    actor: Actor,
+    caller: Caller,
+    request: web.Request,
 ) -> ServerResult:
-    """Register a server of a service. Repeating the request changes nothing."""
+    """Register a server of a service. Repeating the request changes nothing.
+
+    A caller that is limited to namespaces can add only the address from which it connects, or one that the
+    namespace already lists in that cluster.
+    """
+    source = _source_of(request)
     options = AddOptions(
         labels=body.labels,
         zone=body.zone,
@@ -98,8 +112,12 @@ async def add_server(
         edit = edits.add_server(world, ref, options)
         listed = edit.before.spec.endpoints if edit.before else ()
         is_new = edit.after and len(edit.after.spec.endpoints) > len(listed)
-        if caller.namespaces and edit.after and is_new and (reason := why_foreign(world, ref, edit.after)):
-            raise Forbidden(f"{reason}, so only an operator of all namespaces may register it")
+        is_limited = caller.namespaces is not None
+        if is_limited and edit.after and is_new and (reason := why_foreign(world, ref, edit.after, source)):
+            raise Forbidden(
+                f"{caller} may not add this server: {reason}. An operator of all namespaces must add it "
+                f"once, with `gtm server add {key} {ref.socket} --cluster {ref.cluster}`."
+            )
         return edit
 
     return await _run(manager, key, body, actor, caller, add)
@@ -119,6 +137,17 @@ async def remove_server(
 ) -> ServerResult:
     """Remove a registered server. Repeating the request changes nothing."""
     return await _run(manager, key, body, actor, caller, edits.remove_server)
+
+
+def _source_of(request: web.Request) -> RequestSource:
+    """Anyone can write a proxy's header, so it never supplies an address, and only discredits the peer's."""
+    address = request.remote or ""
+    is_local = not address or connected_address(address).is_loopback
+    if is_local or any(name in request.headers for name in _PROXY_HEADERS):
+        return RequestSource(address=address, intermediary="a proxy or a tunnel")
+    if "KUBERNETES_SERVICE_HOST" in os.environ:  # By default, a Service gives clients a node's address.
+        return RequestSource(address=address, intermediary="a Kubernetes Service")
+    return RequestSource(address=address)
 
 
 async def _run(

@@ -1,12 +1,16 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Finds the addresses that an operator who is limited to a namespace may not register. Pure.
+"""Decides which servers an operator who is limited to namespaces may add. Pure.
 
-Gateways connect to a server for any client of its service. A registration could therefore publish a port of
-the fleet's own machines, or another namespace's server without that namespace's policies.
+Gateways connect to a server for any client of its service, so a registration publishes an address. Such an
+operator may add only its own machine, or one that the namespace lists already. If the fleet or another
+namespace shares that machine, their ports stay theirs.
+
+Invariant: every address in a namespace was added by an unrestricted operator, or from that address.
 """
 
 from collections.abc import Iterator
 from contextlib import suppress
+from dataclasses import dataclass
 
 from gtm.control.servers.edits import ServerRef
 from gtm.model.document import Servers
@@ -14,8 +18,36 @@ from gtm.model.syntax.special_addresses import connected_address
 from gtm.model.world import World
 
 
-def why_foreign(world: World, ref: ServerRef, edited: Servers) -> str:
-    """Return why a new server's address is not the namespace's to use, or "" if nothing shows that."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RequestSource:
+    """The other end of a request's connection."""
+
+    address: str
+    intermediary: str = ""
+    """Set if the address may not be the caller's, such as "a proxy"."""
+
+
+def why_foreign(world: World, ref: ServerRef, edited: Servers, source: RequestSource) -> str:
+    """Return why a new server is not the namespace's to add, or "" if it is."""
+    if not _is_listed_in_namespace(world, ref):
+        if source.intermediary:
+            return f"the request came through {source.intermediary}, which hides the caller's address"
+        if (own := connected_address(source.address)) != connected_address(ref.address):
+            return f"the request came from {own}, not from {ref.address}"
+    return _why_shared(world, ref, edited)
+
+
+def _is_listed_in_namespace(world: World, ref: ServerRef) -> bool:
+    """In another cluster, the same private address can be another machine."""
+    return any(
+        (server.cluster, server.address) == (ref.cluster, ref.address)
+        for key, servers in world.servers().items()
+        if key.namespace == ref.service.namespace
+        for server in servers.spec.endpoints
+    )
+
+
+def _why_shared(world: World, ref: ServerRef, edited: Servers) -> str:
     address = connected_address(ref.address)
     for machine in _fleet_hosts(world):
         with suppress(ValueError):

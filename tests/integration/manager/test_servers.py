@@ -160,8 +160,7 @@ async def test_a_namespaces_token_reaches_only_its_own_servers(stage):
     (trust / "access").write_text(json.dumps({"tokens": {"boot": grant}}))
     api = {"listen": f"127.0.0.1:{free_port()}", "access_file": str(trust / "access")}
     node = stage.node("m1", dns=None, api=api)
-    gateway = Gateway(name="gw", addresses=("127.0.77.30", "10.0.0.200"), ports=GatewayPorts())
-    await put(stage, keys.profile("us"), ClusterProfile(gateways=(gateway,)))
+    await put(stage, keys.profile("us"), ClusterProfile())
     async with (
         running(node),
         stage.client(node) as admin,
@@ -169,19 +168,17 @@ async def test_a_namespaces_token_reaches_only_its_own_servers(stage):
     ):
         await stage.settled(node)
         await send(admin, "add", 9, "bank/db")
+        await send(admin, "add", 1, "shop/api", port=9001)
         for verb in ("add", "drain", "remove"):
             assert (await send(boot, verb, 1))["changed"]
             with pytest.raises(ConfigError, match="only move the traffic of services in shop"):
                 await send(boot, verb, 9, "bank/db")
         for number, fields, message in [
-            (9, {}, "is a server of bank/db"),
-            (200, {}, "one of the fleet's own machines"),
+            (9, {}, "An operator of all namespaces must add it once"),
             (1, {"cluster": "us"}, "does not accept registered servers"),
         ]:
             with pytest.raises(ConfigError, match=message):
                 await send(boot, "add", number, **fields)
-        await send(admin, "add", 200)
-        assert not (await send(boot, "add", 200))["changed"]
 
 
 async def test_servers_wait_until_every_process_can_read_them(stage):

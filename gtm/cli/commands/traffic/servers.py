@@ -99,8 +99,8 @@ async def add(
 ) -> None:
     """Register a server. It gets requests once it passes its health check.
 
-    A server can run this at every boot, with its namespace's token. A drained server stays drained.
-    Exits with 1 if the agent reports that it ignores the server.
+    A server can run this for its own address at every boot, with its namespace's token. A drained server
+    stays drained. Exits with 1 if the agent reports that it ignores the server.
 
     Example: gtm server add shop/web 10.0.0.7:9000 --cluster eu --http /healthz --label version=v2
     """
