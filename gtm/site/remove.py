@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Removes a VM from the fleet: its traffic, resources, vote and etcd user, and finally its record.
+"""Removes a VM from the fleet: its traffic, resources, vote, etcd user and servers, and finally its record.
 
 Every check comes before the first change. The record's tombstone comes last, so repeating an interrupted
 removal finishes it. A control VM removes only other VMs, so one control VM always remains.
@@ -13,7 +13,10 @@ from functools import partial
 
 from gtm.api.client import ApiClient
 from gtm.installer.removal_api import DrainTracker, RemovalApi
+from gtm.model.document import Servers
 from gtm.model.errors import GuardRefused
+from gtm.model.hold import HoldKind
+from gtm.model.sync_record import SOURCE
 from gtm.model.world import World
 from gtm.renewal.signer.roster import Member, MemberState, Role, Roster
 from gtm.renewal.signer.roster_files import read_roster, store_fleet_roster, update_roster
@@ -105,13 +108,15 @@ async def remove_vm(layout: Layout, request: RemovalRequest, report: Report) -> 
         async with operator_client(layout) as client:
             await registration.deregister(client, member, accepts_loss=force or not has_traffic)
         is_exposed = await _revoke(fleet, report)
+        server_steps = []
         if member.role.has_cluster:
             await api.forget(name, force=force)  # Until now, the agent could have written its reports again.
+            server_steps = await registration.retry_while_unavailable(partial(_remove_servers, layout, name))
         async with open_client(fleet.etcd[own.name]) as etcd:
             current = read_roster(layout.signer) or roster
             await registration.reconcile_etcd_users(etcd.channel, _without(current, member), removed=member)
     roster = _write_tombstone(layout, member)
-    return remaining_steps(roster, member, fleet.running_processes, is_exposed=is_exposed)
+    return [*server_steps, *remaining_steps(roster, member, fleet.running_processes, is_exposed=is_exposed)]
 
 
 async def remove_for_replacement(layout: Layout, name: str, report: Report) -> None:
@@ -253,6 +258,28 @@ async def _revoke(fleet: _Fleet, report: Report) -> bool:
 
         await registration.retry_while_unavailable(revoke_agent)
     return is_exposed
+
+
+async def _remove_servers(layout: Layout, cluster: str) -> list[str]:
+    """Remove a deleted Cluster's servers, which a new VM with its name would inherit.
+
+    Return a step for each resource that only its Kubernetes object can change.
+    """
+    steps = []
+    # The cluster serves nobody any more, so no outage is possible, whatever its last reports said.
+    request = {"cluster": cluster, "allow": [HoldKind.OUTAGE], "reason": _REASON, "wait_s": 0}
+    async with operator_client(layout) as client:
+        for resource in map(Servers.model_validate, await client.get("documents", kind="Servers")):
+            own = [server for server in resource.spec.endpoints if server.cluster == cluster]
+            if own and SOURCE in resource.metadata.annotations:
+                steps.append(
+                    f"Remove the servers of {cluster} from the Kubernetes object Servers {resource.service}."
+                )
+                continue
+            for server in own:
+                socket = {"address": server.address, "port": server.port}
+                await client.post(f"servers/{resource.service}/remove", request | socket)
+    return steps
 
 
 def _without(roster: Roster, member: Member) -> Roster:

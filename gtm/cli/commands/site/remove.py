@@ -28,7 +28,8 @@ async def remove(
 
     Run it as root on another control VM, and then run `gtm site leave` on the removed VM. It changes nothing
     if the drain would be unsafe, a single-active service is active there, or a DnsZone lists the VM as a name
-    server. It waits up to 15 minutes for the drain. If it is interrupted, run it again.
+    server. It waits up to 15 minutes for the drain, and removes the VM's registered servers too. If it is
+    interrupted, run it again.
 
     Examples: gtm site remove us; gtm site remove us --lost
     """
