@@ -13,9 +13,10 @@ import subprocess
 import time
 from collections.abc import Callable, Mapping
 from contextlib import ExitStack, suppress
+from dataclasses import dataclass
 from pathlib import Path
 
-from gtm.model.errors import ConfigError
+from gtm.model.errors import ConfigError, GtmError
 from gtm.model.release import release_of
 from gtm.renewal.signer.protocol import DEFAULT_PORT as SIGNER_PORT
 from gtm.renewal.signer.roster import ETCD_CLIENT_PORT, ETCD_PEER_PORT, Member, Roster
@@ -45,6 +46,22 @@ _SETTLE_S = 1.0
 _ROOTS_VARIABLES = ("GTM_", "HOME", "XDG_")
 
 
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ApplyResult:
+    pending: dict[str, str]
+    """A message for each process whose restart is still due."""
+    has_changed_release: bool
+    """Whether this run moved a process from another release to this one."""
+
+    @property
+    def is_success(self) -> bool:
+        """An upgrade or a rollback has to leave Envoy running, and to wait for the other VMs.
+
+        Any other pending restart means that the operator's request is not in effect.
+        """
+        return not self.pending or (self.has_changed_release and "etcd" not in self.pending)
+
+
 async def apply_site(
     layout: Layout,
     report: Report,
@@ -53,8 +70,8 @@ async def apply_site(
     join_etcd: Mapping[str, str] | None = None,
     create_etcd: bool = False,
     ignore_order: bool = False,
-) -> dict[str, str]:
-    """Return a message for each process whose restart is still due. Raises SiteError or ConfigError.
+) -> ApplyResult:
+    """Restart the daemons that differ, except those that have to wait. Raises SiteError or ConfigError.
 
     An etcd member without data joins the members in `join_etcd`, whose values are peer URLs, or with
     `create_etcd` starts a new cluster. This function waits until each daemon listens, never for a quorum.
@@ -63,13 +80,12 @@ async def apply_site(
         settings = read_settings(layout)
         roster, _ = own_record(layout, settings)
         facts = inspect_machine(settings.address)
-        has_services_file = (layout.config / SERVICES_FILE).exists()
-        files = render_files(settings, roster, facts, has_services_file=has_services_file)
-        units = render_units(settings.role, facts, files)
+        files, units = _render(layout, settings, roster, facts)
         needs_first_start = bool(join_etcd or create_etcd) and not log_files(layout.etcd_data)
         if needs_first_start and (layout.units / systemd.UNIT).exists():
             systemctl("stop", systemd.UNIT)  # After a reboot it restarts in vain, and may seem to run.
         daemons, pending = await _plan_restarts(layout, settings, roster, facts, units, ignore_order)
+        old_versions = {process.version for unit in daemons if (process := running_process(unit.name))}
         changed = [unit.settings_file for unit in daemons if unit.settings_file.endswith(".yaml")]
         await _validate(layout, facts, {name: files[name] for name in changed})
         for unit in pending:
@@ -107,7 +123,32 @@ async def apply_site(
             systemctl("restart", "--no-block", *(unit.name for unit in started), "gtm-users.service")
             raise SiteError(f"{error}\nThe previous settings and units are back in place.") from error
         _start_the_rest(layout, settings, facts)
-        return {unit.process: message for unit, message in pending.items()}
+        return ApplyResult(
+            pending={unit.process: message for unit, message in pending.items()},
+            has_changed_release=bool(old_versions - {"", facts.version}),
+        )
+
+
+def pending_restart_notes(layout: Layout) -> list[str]:
+    """Describe the running daemons of this VM that differ from `site.yaml` or from this release."""
+    try:
+        settings = read_settings(layout)
+        roster, _ = own_record(layout, settings)
+        _, units = _render(layout, settings, roster, inspect_machine(settings.address))
+        outdated = [
+            unit
+            for unit in units_of(settings.role)
+            if unit.settings_file
+            and (process := running_process(unit.name))
+            and process.digest != digest_of(units[unit.name])
+        ]
+    except (GtmError, OSError) as error:
+        return [f"It is unknown whether this VM has a pending restart: {error}"]
+    return [
+        f"On this VM, {unit.name} runs with earlier settings or another release. "
+        f"Run `gtm site apply{' --restart-gateway' if unit.process == 'gateway' else ''}`."
+        for unit in outdated
+    ]
 
 
 def own_record(layout: Layout, settings: SiteSettings) -> tuple[Roster, Member]:
@@ -153,6 +194,15 @@ async def wait_until_listening(unit: Unit, settings: SiteSettings, facts: Machin
     raise SiteError(f"{unit.name} did not start. Its last messages:\n{journal.strip()}{hint}")
 
 
+def _render(
+    layout: Layout, settings: SiteSettings, roster: Roster, facts: MachineFacts
+) -> tuple[dict[str, str], dict[str, str]]:
+    """Return the content of the settings files and of the units, each by name."""
+    has_services_file = (layout.config / SERVICES_FILE).exists()
+    files = render_files(settings, roster, facts, has_services_file=has_services_file)
+    return files, render_units(settings.role, facts, files)
+
+
 async def _plan_restarts(
     layout: Layout,
     settings: SiteSettings,
@@ -185,8 +235,9 @@ async def _plan_restarts(
             )
         elif others:
             pending[unit] = (
-                f"{unit.name} stays at {old} until {', '.join(others)} can be seen to run {facts.version}. "
-                "Run `gtm site apply` there, and then here again. Until then, keep both releases."
+                f"{unit.name} stays at {old}, with its earlier settings, until {', '.join(others)} can be "
+                f"seen to run {facts.version}. Run `gtm site apply` there, and then here again. Until then, "
+                "keep both releases."
             )
         else:
             daemons.append(unit)

@@ -51,7 +51,7 @@ def apply_with(tmp_path, monkeypatch):
         certified = [member.updated(certificates=(b"leaf",)) for member in members]
         store_fleet_roster(layout.fleet, Roster("control.example.com").with_records(*certified))
         lines = []
-        pending = await apply.apply_site(layout, lines.append, **options)
+        pending = (await apply.apply_site(layout, lines.append, **options)).pending
         restarted = [call.args[1] for call in apply.systemctl.call_args_list if call.args[0] == "restart"]
         return restarted, pending, "\n".join(lines)
 

@@ -101,6 +101,7 @@ def test_the_table_has_a_line_for_each_vm_and_each_note(monkeypatch, capsys):
         return overview
 
     monkeypatch.setattr("gtm.cli.commands.site.list.observe_fleet", observe)
+    monkeypatch.setattr("gtm.cli.commands.site.list.pending_restart_notes", lambda _: [])
     monkeypatch.setenv("COLUMNS", "200")
     list_vms()
     assert [" ".join(line.split()) for line in capsys.readouterr().out.splitlines()[1:]] == [

@@ -1,9 +1,11 @@
 # SPDX-License-Identifier: Apache-2.0
 """`gtm site list`: show each VM's role, vote and version."""
 
+from msgspec.structs import replace
 from rich.console import Console
 
 from gtm.cli.output import Output, OutputOption, command, make_table, show
+from gtm.site.apply import pending_restart_notes
 from gtm.site.layout import Layout
 from gtm.site.overview import VmStatus, observe_fleet
 
@@ -15,11 +17,14 @@ async def list_vms(output: OutputOption = Output.TABLE) -> None:
     """List the fleet's VMs, with their roles, votes and versions.
 
     Run it as root. It works without a quorum. Each VM reports its version and its copy of the roster, the
-    list of VMs, to the control VMs once a minute, so a change takes that long to show.
+    list of VMs, to the control VMs once a minute, so a change takes that long to show. It also names the
+    processes on this VM that still need a restart.
 
     Example: gtm site list
     """
-    overview = await observe_fleet(Layout())
+    layout = Layout()
+    overview = await observe_fleet(layout)
+    overview = replace(overview, notes=(*overview.notes, *pending_restart_notes(layout)))
 
     def print_table(console: Console) -> None:
         table = make_table(
