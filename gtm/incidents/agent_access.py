@@ -40,8 +40,8 @@ def open_watches_incident(cluster: ClusterName) -> Incident:
         effect="Whoever holds such a watch receives every change of resources, reports and audit records, "
         "including the secrets that are written into resources. etcd rejects the agent's reads, writes "
         "and new watches.",
-        next_step="Stop the agent. If you cannot, or if its key may have leaked, restart etcd's members one "
-        "at a time (`systemctl restart gtm-etcd`, or `kubectl -n gtm delete pod gtm-etcd-0`). "
+        next_step="Stop the removed agent. If you cannot, or if its key may have leaked, restart etcd's "
+        "members one at a time (`systemctl restart gtm-etcd`, or `kubectl -n gtm delete pod gtm-etcd-0`). "
         f"Then run `gtm confirm --watches-ended {cluster} --reason TEXT`.",
     )
 

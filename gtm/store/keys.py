@@ -370,7 +370,7 @@ def open_watches(cluster: str) -> str:
     """A removed agent may still have [open watches](docs/operations/security.md#open-watches).
 
     Writer: API, `gtm bootstrap`
-    Lifetime: Until `gtm confirm --watches-ended`
+    Lifetime: Until `gtm confirm --watches-ended` or `gtm site rotate-ca`
     """
     return f"open-watches/{cluster}"
 

@@ -83,11 +83,23 @@ async def finish(store: EtcdStore, rotation: Rotation) -> list[str]:
     ended = [entry for name, record, entry in exposures if locks_out(rotation, name, record)]
     entry = await _read(store, keys.ROOT_ROTATION)
     if entry and has_content(entry.value, rotation):
+        await _end_open_watches(store, entry.mod_revision)
         ended.append(entry)
     if ended:
         compares = [Compare(entry.key, entry.mod_revision) for entry in ended]
         await store.commit(compares, [Delete(entry.key) for entry in ended])
     return [name for name, _, entry in exposures if entry not in ended]
+
+
+async def _end_open_watches(store: EtcdStore, started_at_revision: int) -> None:
+    """A rotation restarts every etcd member, which ends the watches of the agents removed before it.
+
+    A member that it left out gets no more changes, because the others reject its certificate. An agent that
+    was removed during the rotation may have opened a watch after the last restart.
+    """
+    for entry in (await store.list(keys.open_watches(""))).entries:
+        if entry.mod_revision < started_at_revision:
+            await store.commit([Compare(entry.key, entry.mod_revision)], [Delete(entry.key)])
 
 
 async def _exposures(store: EtcdStore) -> list[tuple[str, ExposedRoot, Entry]]:

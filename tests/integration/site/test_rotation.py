@@ -20,6 +20,7 @@ from gtm.identity.ca.authority import Authority
 from gtm.identity.ca.operations import issue_identity, issue_request
 from gtm.identity.sources.svid_files import IdentityFiles
 from gtm.identity.svid import chains_to_anchor, load_pem_chain
+from gtm.model.agent_access import OpenWatches
 from gtm.model.vote import WitnessHeartbeat
 from gtm.renewal.signer.roster import Member, MemberState, Role, Roster
 from gtm.renewal.signer.roster_files import read_roster, store_fleet_roster, store_signer_roster
@@ -209,6 +210,15 @@ class Fleet:
     async def exposed(self):
         return {each.name for each in await records.with_etcd(self.vms["eu"].layout, records.exposed_members)}
 
+    async def note_open_watches(self, cluster):
+        put = Put(keys.open_watches(cluster), codec.encode(OpenWatches(is_due_to_deletion=False)))
+        await records.with_etcd(self.vms["eu"].layout, lambda store: store.commit([], [put]))
+
+    async def open_watches(self):
+        prefix = keys.open_watches("")
+        listing = await records.with_etcd(self.vms["eu"].layout, lambda store: store.list(prefix))
+        return {entry.key.removeprefix(prefix) for entry in listing.entries}
+
     async def remove(self, vm):
         eu = self.vms["eu"].layout
         async with root_etcd_channel(eu) as channel:
@@ -255,6 +265,7 @@ async def test_a_rotation_locks_out_a_removed_voter_and_resumes_on_another_vm(fl
     note_issued(us.layout.control_ca, "operator alice", alice)
     await eu.require_healthy(sa)
     await fleet.remove(sa)
+    await fleet.note_open_watches("sa")
     assert await fleet.exposed() == {"sa"}
 
     interrupted = asyncio.create_task(eu.rotate())
@@ -264,8 +275,11 @@ async def test_a_rotation_locks_out_a_removed_voter_and_resumes_on_another_vm(fl
         require_no_rotation(us.layout)
     rotation = read_progress(eu.layout).rotation
     assert set(rotation.sealed_keys) == {"eu", "us"}
+    await fleet.note_open_watches("removed-meanwhile")
+    assert "sa" in await fleet.open_watches()
     await us.rotate()
 
+    assert await fleet.open_watches() == {"removed-meanwhile"}
     assert fleet.new_root().public_bytes(Encoding.DER) == rotation.certificate
     assert not await fleet.exposed()
     assert eu.restarted == us.restarted == [ETCD_UNIT, ETCD_UNIT, MANAGER_UNIT]
