@@ -12,6 +12,7 @@ from gtm.model.outage import MemberHealth
 from gtm.model.persistent_map import Map
 from gtm.model.problem import Problem
 from gtm.model.report import BbrState, ClusterProfile, Gateway, GatewayPorts, GatewayStatus
+from gtm.model.site_backup import SiteBackup
 from gtm.model.vote import GatewayReachability, NetworkPolicyConflict, Vantage
 from gtm.model.world import World
 from gtm.routing.simulation.etcd_members import EtcdMembers
@@ -306,6 +307,18 @@ def test_an_agent_without_a_trust_domain_is_a_risk(world: World) -> None:
     untrusted = eu.model_copy(update={"spec": eu.spec.model_copy(update={"trust_domain": None})})
     found = dict(told(world.evolve(documents=world.documents.set(eu.key, untrusted))))
     assert "spec.trustDomain is missing" in found["resources"]
+
+
+def test_the_advice_for_a_single_gateway_fits_the_installation(world: World) -> None:
+    def advice(world: World, **fields: object) -> str:
+        lone = replace(world.profiles["eu"], gateways=world.profiles["eu"].gateways[:1], **fields)
+        (problem,) = risks(world.evolve(profiles=world.profiles.set("eu", lone)))
+        return problem.fix
+
+    assert "gtm site" not in advice(world)
+    assert "Helm" in advice(world, kubernetes_uid="uid")
+    of_sites = world.evolve(site_backups=Map(us=SiteBackup(taken_at_s=NOW)))
+    assert f"gtm site invite NAME --address IP --site {world.clusters()['eu'].site}`" in advice(of_sites)
 
 
 @pytest.mark.parametrize(("site", "lone"), [("eu", []), ("elsewhere", ["eu", "us"])])
