@@ -172,8 +172,11 @@ async def test_envoy_restarts_only_on_request(tmp_path):
         eu = vms["eu"]
         await run(eu, init_command(eu))
         await serve_web(eu)
-        restarted, output = await restarted_by(eu, with_settings("envoy_memory_limit: 512Mi"))
+        restarted, output = await restarted_by(
+            eu, with_settings("envoy_memory_limit: 512Mi") + " || echo =$?"
+        )
         assert not restarted
+        assert output.split()[-1] == "=1"
         assert "--restart-gateway" in output
         assert "cannot be drained" in await rejected(eu, "gtm site apply --restart-gateway")
         assert (await restarted_by(eu, "gtm site apply --restart-gateway --force"))[0] == {"gateway"}

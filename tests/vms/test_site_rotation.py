@@ -111,6 +111,7 @@ async def test_after_a_removal_and_a_rotation_every_old_credential_fails_and_the
             await soon(us, "gtm status | grep -c 'site rotate-ca'; true", "0")
 
             await run(ap, f"/opt/gtm/bin/gtm site join {await invite(us, ap)}")
+            await run(us, f"gtm server add shop/web {ap.address}:9000 --cluster ap")
             await load.settles_on(ap)
             assert "etcd will pause" not in await rotate(us, (eu, us, ap))
             await run(ap, "gtm ca renew")
