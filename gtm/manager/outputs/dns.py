@@ -1,7 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Compiles each planning cycle into the DNS answer table and publishes it to the workers.
 
-Failed attempts are retried. An invalid zone does not delay other zones.
+Failed attempts are retried. An invalid zone does not delay other zones, and a large zone delays no failover.
 """
 
 import asyncio
@@ -35,6 +35,7 @@ from gtm.dns.table import AnswerTable, compile_table
 from gtm.dns.zone import Zone, ZoneError, zone_from_document
 from gtm.manager.outputs.expired_answers import ExpiredCycle, closed_plans, restricted_table
 from gtm.manager.outputs.local_answers import NO_FAILURES, LocalCheckResults, LocalCheckTracker, narrow_plan
+from gtm.manager.outputs.zone_loader import ZoneLoader, without_later_changes
 from gtm.manager.planning.cycle import Cycle, is_small_step
 from gtm.manager.runtime.offload import Offloader
 from gtm.model.document import ClientMapSpec, DnsZone
@@ -92,12 +93,15 @@ class AnswerOutput:
         self._zone_findings: tuple[str, ...] = ()
         self._creation_revisions: object = None
         self._parsed_zones: ParsedZones = {}
+        self._zone_loader = ZoneLoader()
+        self._awaits_zones = False
         self._expected_origins = self._origins_in_parent = frozenset[str]()
         self._alias_targets = frozenset[bytes]()
         self._table: AnswerTable | None = None
         self._wake = asyncio.Event()
         self._offloader = Offloader[AnswerTable]("answers")
         self._compiled_cycle: Cycle | None = None
+        """The cycle of the latest table, unless that table has the zones of an earlier one."""
         self._edited_tables = asyncio.Queue[AnswerTable](maxsize=2)
         self._compared_table: AnswerTable | None = None
         self._is_idle = True
@@ -134,7 +138,8 @@ class AnswerOutput:
     @property
     def settled(self) -> bool:
         """Whether all workers serve the table of the latest cycle."""
-        return self._is_idle and not self.error and self.published_digest == self.digest
+        is_compiled = self._is_idle and not self._awaits_zones
+        return is_compiled and not self.error and self.published_digest == self.digest
 
     @property
     def awaits_first_geoip_read(self) -> bool:
@@ -229,6 +234,7 @@ class AnswerOutput:
     def tasks(self) -> Iterator[Task]:
         """Yield the tasks that publish each new table, and those that supply its inputs."""
         yield Task("answers", self._publish_all, is_essential=True)
+        yield Task("parsing zones", partial(self._zone_loader.run, self._request_compile))
         yield Task("alias lookups", partial(self._aliases.run, self._request_compile))
         yield Task("removed names", self._find_removed_names)
         yield Task("challenges", self._follow_challenges)
@@ -346,14 +352,16 @@ class AnswerOutput:
             own_results = self._local_answers.results if self._local_answers else NO_FAILURES
             withheld = self.withhold(cycle.world, cycle.plan)
             follows_shared_plan = own_results == NO_FAILURES and not self._plan_deviations
+            parsed_cycle = self._zone_loader.newest_parsed(cycle)
+            self._awaits_zones = parsed_cycle is not cycle
             table = await self._offloader.run(
-                partial(self._compile, cycle, self._aliases.addresses, own_results, withheld),
+                partial(self._compile, cycle, self._aliases.addresses, own_results, withheld, parsed_cycle),
                 may_run_inline=follows_shared_plan
                 and not is_outdated
                 and is_small_step(self._compiled_cycle, cycle),
             )
             self._queue_edited_table(cycle, table)
-            self._compiled_cycle = cycle
+            self._compiled_cycle = None if self._awaits_zones else cycle
             self._table = table
             self.digest = table.digest
             self._are_challenges_due.set()
@@ -381,18 +389,21 @@ class AnswerOutput:
         alias_results_by_wire_name: Mapping[bytes, Outside],
         own_results: LocalCheckResults,
         withheld: Mapping[str, ServicePlan],
+        parsed_cycle: Cycle | None = None,
     ) -> AnswerTable:
-        world = cycle.world
-        if self._compiled_resources is not world.documents or self._creation_revisions is not world.created:
-            self._zones, self._zone_findings = compile_zones(world, self._zones, self._parsed_zones)
-            self._compiled_resources = world.documents
-            self._creation_revisions = world.created
-            self._alias_targets = external_alias_targets(self._zones)
-        zones = self._keys.sign(self._zones)
-        origins = {document.spec.origin for document in world.dns_zones()}
+        """Compile a cycle with the zones of `parsed_cycle`, or else with its own."""
+        world, parsed_cycle = cycle.world, parsed_cycle or cycle
+        zones = self._signed_zones(parsed_cycle.world)
+        origins = {document.spec.origin for document in parsed_cycle.world.dns_zones()}
         spec = _client_map_of(world)
         with self._compile_seconds.time():
             plan, self._plan_deviations = narrow_plan(cycle, own_results)
+            services = self._services_of(world)
+            if parsed_cycle is not cycle:
+                served = self._table.inputs if self._table else None
+                plan, services = without_later_changes(
+                    plan, services, parsed_cycle.plan, self._services_of(parsed_cycle.world), served
+                )
             if withheld:
                 plan = msgspec.structs.replace(plan, services={**plan.services, **withheld})
             # Ask before taking the geography, which another thread may replace in between.
@@ -403,7 +414,7 @@ class AnswerOutput:
                 zones,
                 plan,
                 spec,
-                services=self._services_of(world),
+                services=services,
                 geography=self._geography_of(spec),
                 stale=self._is_stale(),
                 outside=alias_results_by_wire_name,
@@ -418,6 +429,14 @@ class AnswerOutput:
                     previous=table, missing=[*missing, *denied], incomplete=incomplete - denied
                 )
             return table
+
+    def _signed_zones(self, world: World) -> Sequence[Zone]:
+        if self._compiled_resources is not world.documents or self._creation_revisions is not world.created:
+            self._zones, self._zone_findings = compile_zones(world, self._zones, self._parsed_zones)
+            self._compiled_resources = world.documents
+            self._creation_revisions = world.created
+            self._alias_targets = external_alias_targets(self._zones)
+        return self._keys.sign(self._zones)
 
     def _services_of(self, world: World) -> Mapping[str, ServiceDns]:
         """Return the DNS settings of each service, reusing the last table's if only health has changed."""

@@ -59,7 +59,7 @@ async def _published(output: AnswerOutput, workers: Workers, cycle: Cycle) -> An
     """The table that a cycle leads to; published until it is."""
     before = len(workers.tables)
     output.publish(cycle)
-    await until(lambda: len(workers.tables) > before)
+    await until(lambda: len(workers.tables) > before and output.settled)
     return workers.tables[-1]
 
 
