@@ -16,6 +16,7 @@ import structlog
 
 from gtm.dns.answer_table.table import AnswerTable, AnswerTableError
 from gtm.dns.ipc.state_dir import TABLE_FILE, confirm_table, flush_table, save_table, stage_rollback_table
+from gtm.runtime.files.atomic import rename
 from gtm.runtime.waiting import wait_for_event
 
 WRITE_TIMEOUT_S = 1.0
@@ -82,7 +83,7 @@ class TableSaver:
             async with asyncio.timeout(_ROLLBACK_TIMEOUT_S):
                 staged = await asyncio.wrap_future(self._thread.submit(stage_rollback_table, self._state_dir))
             if staged:
-                staged.replace(self._state_dir / TABLE_FILE)
+                rename(staged, self._state_dir / TABLE_FILE)
         except (OSError, AnswerTableError) as error:
             reason = str(error) or "the write timed out"
             effect = "after a rollback, this node answers only once it has compiled its zones"
