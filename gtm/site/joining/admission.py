@@ -7,6 +7,7 @@ import time
 from collections.abc import Sequence
 from dataclasses import dataclass
 
+import grpc.aio
 from cryptography import x509
 from cryptography.exceptions import UnsupportedAlgorithm
 from cryptography.hazmat.primitives.asymmetric import ec
@@ -17,7 +18,7 @@ from gtm.identity.ca.authority import Authority
 from gtm.renewal.signer.roster import Member, MemberState, Roster
 from gtm.renewal.signer.roster_files import read_roster, update_roster
 from gtm.renewal.signer.server import merge_other_rosters
-from gtm.site import SiteError
+from gtm.site import SiteError, access
 from gtm.site.identities import control_identities
 from gtm.site.joining import reachability
 from gtm.site.joining.channel import CONNECT_TIMEOUT_S, Channel
@@ -37,6 +38,7 @@ from gtm.site.joining.token import secret_hash
 from gtm.site.layout import Layout
 from gtm.site.rotation.ca import require_no_rotation
 from gtm.site.rotation.sealing import seal
+from gtm.takeover.membership import EtcdMembershipClient
 
 _CLAIM_TIMEOUT_S = 180.0
 
@@ -66,7 +68,8 @@ async def admit(channel: Channel, layout: Layout, etcd_version: str) -> Admissio
         await reachability.dial_back(member, claim.sealing_key)
     failed = reachability.needed_endpoints(member, roster).keys() & claim.dial_errors.keys()
     down = await reachability.dial_all(failed)
-    for warning in reachability.evaluate_outbound(member, roster, claim.dial_errors, down):
+    voting_urls = await read_voting_urls(layout) if down and member.role.is_voter else ()
+    for warning in reachability.evaluate_outbound(member, roster, claim.dial_errors, down, voting_urls):
         channel.report(f"warning: {warning}")
 
     await merge_other_rosters(layout.signer)  # Another control VM may just have cancelled the invitation.
@@ -78,6 +81,18 @@ def signer_roster(layout: Layout) -> Roster:
     if (roster := read_roster(layout.signer)) is None:
         raise SiteError("only a control VM can invite; `gtm site list` shows the roles")
     return roster
+
+
+async def read_voting_urls(layout: Layout) -> set[str]:
+    """Return the peer URLs of the etcd members that have a vote. Raises SiteError."""
+    try:
+        async with access.root_etcd_channel(layout) as etcd:
+            return {url for url, has_vote in (await EtcdMembershipClient(etcd).voters()).items() if has_vote}
+    except grpc.aio.AioRpcError as error:
+        raise SiteError(
+            f"the inviter's etcd member does not respond ({error.details()}); check gtm-etcd.service "
+            "there, and repeat the command"
+        ) from error
 
 
 def _find_invitation(layout: Layout, secret: bytes) -> Invitation:

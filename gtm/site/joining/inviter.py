@@ -6,8 +6,6 @@ import time
 from collections.abc import Callable
 from contextlib import suppress
 
-import grpc.aio
-
 from gtm.api.client import ApiClient
 from gtm.api.decoding import decode
 from gtm.api.schemas.fleet import Status
@@ -16,7 +14,7 @@ from gtm.renewal.signer.reports import read_reports, report_of
 from gtm.renewal.signer.roster import Member, MemberState, Role, Roster
 from gtm.renewal.signer.roster_files import update_roster
 from gtm.site import SiteError, access, registration
-from gtm.site.joining.admission import Admission, signer_roster
+from gtm.site.joining.admission import Admission, read_voting_urls, signer_roster
 from gtm.site.joining.channel import Channel
 from gtm.site.joining.control_ca import read_control_ca
 from gtm.site.joining.invitation import quorum_warning
@@ -25,7 +23,6 @@ from gtm.site.joining.readiness import cluster_obstacles, witness_obstacles
 from gtm.site.layout import Layout
 from gtm.site.rotation.exposure import record_joining
 from gtm.takeover.local_member import DirectMember
-from gtm.takeover.membership import EtcdMembershipClient
 from gtm.takeover.promotion import MembershipChange, membership_lock
 
 _ACTOR = "gtm-site-join"
@@ -100,7 +97,7 @@ class Inviter:
         self, channel: Channel, change: MembershipChange, member: Member, etcd: DirectMember
     ) -> None:
         """A learner never outlives its attempt, so each attempt starts with a new ID and no data."""
-        if await self._has_vote(member):
+        if member.peer_url in await read_voting_urls(self._layout):
             channel.send(Start())
             await channel.receive(Confirmation)
             return
@@ -113,19 +110,9 @@ class Inviter:
         except GtmError, asyncio.CancelledError:
             with suppress(GtmError, TimeoutError):  # The next join also removes an abandoned learner.
                 async with asyncio.timeout(_CLEANUP_TIMEOUT_S):
-                    if not await self._has_vote(member):
+                    if member.peer_url not in await read_voting_urls(self._layout):
                         await change.remove(member.peer_url)
             raise
-
-    async def _has_vote(self, member: Member) -> bool:
-        try:
-            async with access.root_etcd_channel(self._layout) as etcd:
-                return (await EtcdMembershipClient(etcd).voters()).get(member.peer_url, False)
-        except grpc.aio.AioRpcError as error:
-            raise SiteError(
-                f"the inviter's etcd member does not respond ({error.details()}); check gtm-etcd.service "
-                "there, and repeat the command"
-            ) from error
 
     async def _activate(self, channel: Channel, member: Member) -> Roster:
         """The Cluster gets traffic only after its gateway works."""

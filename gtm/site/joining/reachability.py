@@ -46,9 +46,17 @@ def needed_endpoints(joiner: Member, roster: Roster) -> dict[str, Member]:
 
 
 def evaluate_outbound(
-    joiner: Member, roster: Roster, dial_errors: Mapping[str, str], down: Collection[str]
+    joiner: Member,
+    roster: Roster,
+    dial_errors: Mapping[str, str],
+    down: Collection[str],
+    voting_urls: Collection[str],
 ) -> list[str]:
-    """Return warnings, or raise SiteError. The inviter cannot reach the endpoints in `down` either."""
+    """Return warnings, or raise SiteError. The inviter cannot reach the endpoints in `down` either.
+
+    `voting_urls` has the peer URLs of etcd's voters. A takeover removes the lost VMs from etcd, but not from
+    the roster.
+    """
     errors, warnings = [], []
     for endpoint, voter in needed_endpoints(joiner, roster).items():
         if endpoint not in dial_errors:
@@ -59,7 +67,7 @@ def evaluate_outbound(
                 f"{joiner.name} cannot connect to port {port} of {voter.name} ({voter.address}): "
                 f"{dial_errors[endpoint][:200]}. Open that port for {joiner.address}"
             )
-        elif joiner.role.is_voter and port == ETCD_PEER_PORT:
+        elif port == ETCD_PEER_PORT and voter.peer_url in voting_urls:
             errors.append(
                 f"the voter {voter.name} does not respond on {endpoint}, and etcd adds no member meanwhile. "
                 f"Start that VM, or run `gtm site remove {voter.name} --lost`"

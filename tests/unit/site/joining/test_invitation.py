@@ -122,10 +122,12 @@ def test_a_blocked_port_is_told_from_a_voter_that_is_down():
     gateway, voter = member("gw", 4, Role.GATEWAY), member("sa", 5)
     errors = {"192.0.2.2:2379": "timed out", "192.0.2.2:2380": "timed out"}
     with pytest.raises(SiteError, match="gw cannot connect to port 2379 of us"):
-        evaluate_outbound(gateway, fleet(EU, US), errors, down=())
-    assert len(evaluate_outbound(gateway, fleet(EU, US), errors, down=errors)) == 1
+        evaluate_outbound(gateway, fleet(EU, US), errors, down=(), voting_urls=())
+    assert len(evaluate_outbound(gateway, fleet(EU, US), errors, down=errors, voting_urls=())) == 1
     with pytest.raises(SiteError, match="gtm site remove us --lost"):
-        evaluate_outbound(voter, fleet(EU, US), errors, down=errors)
+        evaluate_outbound(voter, fleet(EU, US), errors, down=errors, voting_urls=[EU.peer_url, US.peer_url])
+    after_takeover = evaluate_outbound(voter, fleet(EU, US), errors, down=errors, voting_urls=[EU.peer_url])
+    assert after_takeover == [f"us seems to be down, so {voter.name}'s access to it is untested"]
 
 
 @pytest.mark.parametrize("change", [{"role": Role.GATEWAY}, {"site": "sa"}])
