@@ -13,6 +13,7 @@ import aiohttp
 from aiohttp import web
 
 from gtm.api.auth.middleware import OwnerAuthenticator, caller_of, session_of
+from gtm.api.bulk import HEARTBEAT_HEADER
 from gtm.api.client import ApiClient, ApiUnreachable
 from gtm.api.dashboard.pages import add_pages
 from gtm.api.http.responses import error_middleware, error_response, json_response
@@ -20,7 +21,7 @@ from gtm.api.http.route import MAX_BODY_BYTES
 from gtm.runtime.waiting import cancel_and_wait
 
 _PROBE_INTERVAL_S = 3.0
-_REQUEST_HEADERS = ("Accept", "Content-Type", "If-Match", "If-None-Match", "Last-Event-ID")
+_REQUEST_HEADERS = ("Accept", "Content-Type", "If-Match", "If-None-Match", "Last-Event-ID", HEARTBEAT_HEADER)
 _DROPPED_RESPONSE_HEADERS = frozenset(
     {"connection", "content-encoding", "content-length", "keep-alive", "set-cookie", "transfer-encoding"}
 )

@@ -46,6 +46,7 @@ async def progress_middleware(request: web.Request, handler: Handler) -> web.Str
     interval_s = _HEARTBEAT_S if HEARTBEAT_HEADER in request.headers else None
     if interval_s:
         stream.headers[HEARTBEAT_HEADER] = "true"
+        stream.headers["X-Accel-Buffering"] = "no"  # Otherwise nginx would keep the heartbeats back.
         fractions.put_nowait(0)
     task = asyncio.ensure_future(error_middleware(request, handler))
     task.add_done_callback(lambda _task: fractions.put_nowait(None))

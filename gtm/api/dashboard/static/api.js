@@ -2,6 +2,7 @@
 // API client. It calls only the process that served this page.
 
 const RECONNECT_MS = 2000;
+const SILENCE_MS = 60000;
 // The bearer token. It is empty if a client certificate or a proxy authenticates the user, and null while logged out.
 let token = null;
 export const useToken = (value) => { token = value; forget(); };
@@ -25,22 +26,42 @@ async function open(path, options = {}, bearer = token) {
   throw Object.assign(error, { isFromGtm: Boolean(faults), hadCredential: Boolean(response.headers.get("WWW-Authenticate")?.includes("invalid_token")) });
 }
 
-const requestJson = async (path, options) => (await open(path, options)).json();
-const postOptions = (body) => ({ method: "POST", body: JSON.stringify(body), headers: { "Content-Type": "application/json" } });
+const postOptions = (body, headers) => ({ method: "POST", body: JSON.stringify(body), headers: { "Content-Type": "application/json", ...headers } });
 
-// Without a timeout, one lost response would stop all later refreshes.
-function limited(signal) {
+// Give up once the server is silent, or one lost response would stop all later refreshes.
+async function requestJson(path, options, signal) {
   const stopper = new AbortController();
-  for (const cause of [AbortSignal.timeout(60000), signal].filter(Boolean)) {
-    if (cause.aborted) stopper.abort(cause.reason);
-    cause.addEventListener("abort", () => stopper.abort(cause.reason), { signal: stopper.signal });
+  const stop = () => stopper.abort(signal?.reason);
+  if (signal?.aborted) stop();
+  signal?.addEventListener("abort", stop);
+  let timer = setTimeout(stop, SILENCE_MS);
+  try {
+    const response = await open(path, { ...options, signal: stopper.signal });
+    const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
+    let text = "";
+    for (let chunk = await reader.read(); !chunk.done; chunk = await reader.read()) {
+      text += chunk.value;
+      clearTimeout(timer);
+      timer = setTimeout(stop, SILENCE_MS);
+    }
+    return JSON.parse(text);
+  } finally {
+    clearTimeout(timer);
+    signal?.removeEventListener("abort", stop);
   }
-  return stopper.signal;
 }
 
-export const get = (path, signal) => requestJson(path, { signal: limited(signal) });
-export const post = (path, body, signal) => requestJson(path, { ...postOptions(body), signal: limited(signal) });
-export const remove = (path, body, signal) => requestJson(path, { ...postOptions(body), method: "DELETE", signal: limited(signal) });
+// The safety check of a change has no time limit, so ask for heartbeats. They start the response early, with the
+// status 200, and an error then has its status in the body.
+async function submit(method, path, body, signal) {
+  const result = await requestJson(path, { ...postOptions(body, { "X-GTM-Heartbeat": "true" }), method }, signal);
+  if (result?.error?.faults) throw Object.assign(new Refused(result.error.status, result.error.faults), { isFromGtm: true });
+  return result;
+}
+
+export const get = (path, signal) => requestJson(path, {}, signal);
+export const post = (path, body, signal) => submit("POST", path, body, signal);
+export const remove = (path, body, signal) => submit("DELETE", path, body, signal);
 
 async function serviceNames(signal) {
   const documents = await get("documents?kind=GlobalService&implied=true", signal);
@@ -103,7 +124,7 @@ async function members(path, body, onProgress, signal) {
   return null;
 }
 
-export const whoIs = async (bearer) => (await open("session", { signal: AbortSignal.timeout(60000) }, bearer)).json();
+export const whoIs = async (bearer) => (await open("session", { signal: AbortSignal.timeout(SILENCE_MS) }, bearer)).json();
 
 // Yield the fields of each server-sent event.
 async function* events(response) {

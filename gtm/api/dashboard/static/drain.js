@@ -57,7 +57,7 @@ export async function load(api, [cluster], choice, draw) {
 }
 
 export function view(page) {
-  const { status, path: [name], data, choice, choose, mayAct } = page;
+  const { status, path: [name], data, choice, choose, mayAct, busy } = page;
   const cluster = status.clusters.find((candidate) => candidate.name === name);
   const head = h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "Drain or undrain a cluster"),
     h("p", { class: "quiet" }, "A drain moves a cluster's traffic to the other clusters in steps. The audit log records your name and reason."));
@@ -71,6 +71,7 @@ export function view(page) {
       status.clusters.map((option) => h("option", { value: option.name, selected: option === cluster }, option.name, drainNote(option, status.overrides))))),
     cluster && tag(state.tone, state.word)),
     cluster && (data?.unavailable ? h("p", { class: "alarm", role: "alert" }, prose(data.unavailable)) : data ? change(name, page) : h("p", { class: "quiet" }, "Computing…")),
+    busy && h("p", { class: "quiet", role: "status" }, "Waiting for the result. In a large fleet, the safety checks can take minutes."),
     choice.refused && !isSettled && h("p", { class: "alarm", role: "alert" }, prose(choice.refused)))];
 }
 
