@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from gtm.incidents.wording import abbreviate_names
+from gtm.incidents.wording import abbreviate_names, foreign_text
 from gtm.model.certificate_report import (
     CertificateRow,
     CertificateStatus,
@@ -93,11 +93,18 @@ def _row(
     )
 
 
-def host_certificate_incidents(world: World, plan: RoutingPlan, now_s: float | None) -> Iterator[Incident]:
-    """Other incidents report a file or a Secret that is still valid, but overdue."""
+def host_certificate_incidents(
+    world: World, plan: RoutingPlan, now_s: float | None, *, only: ServiceName = ""
+) -> Iterator[Incident]:
+    """Yield the incidents of all hosts, or `only` of one service's hosts.
+
+    Other incidents report a file or a Secret that is still valid, but overdue.
+    """
     missing: dict[ClusterName, list[CertificateRow]] = {}
     unrenewed: dict[ClusterName, list[CertificateRow]] = {}
     for row in certificate_rows(world, plan, now_s):
+        if only not in ("", row.service):
+            continue
         if row.certificate.may_need_none and not _is_in_gap(plan, row.service, row.host, row.cluster):
             continue
         if row.certificate.is_late and row.certificate.status is not CertificateStatus.VALID:
@@ -153,8 +160,7 @@ def _incident(kind: str, rows: Sequence[CertificateRow]) -> Incident:
         id=f"{kind}/{first.cluster}",
         kind=kind,
         severity=IncidentSeverity.WARNING,
-        # Backticks mark gtm's own commands, so a CA's text must have none.
-        summary=f"{summary}: {state.error.replace('`', "'")}" if state.error else summary,
+        summary=f"{summary}: {foreign_text(state.error)}" if state.error else summary,
         services=tuple(sorted({row.service for row in rows} - {""})),
         clusters=(first.cluster,),
         next_step=next_step,

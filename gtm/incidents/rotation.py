@@ -16,8 +16,14 @@ from gtm.health.overrides import address_drains, resolve_overrides, without_clus
 from gtm.incidents.drains import drained_targets
 from gtm.incidents.figures import FleetTrafficSplits
 from gtm.incidents.services import clusters_failing_min_validity
-from gtm.incidents.targets import failed_ingress_votes
-from gtm.incidents.wording import abbreviate_names, describe_failover, failback_command
+from gtm.incidents.targets import failed_ingress_votes, failed_target_reason
+from gtm.incidents.wording import (
+    MAX_NAMED,
+    abbreviate_names,
+    describe_failover,
+    failback_command,
+    foreign_text,
+)
 from gtm.model.document import GlobalService, GlobalServiceSpec
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.impairment import ImpairmentState
@@ -65,9 +71,12 @@ class _OutOfRotationState:
 
 
 def rotation_incidents(
-    world: World, plan: RoutingPlan, previous_incidents: Sequence[Incident]
+    world: World, plan: RoutingPlan, previous_incidents: Sequence[Incident], *, only: ServiceKey | None = None
 ) -> Iterator[Incident]:
-    """Yield one incident for each cluster and state. Lost and drained clusters have none here."""
+    """Yield one incident for each cluster and state. Lost and drained clusters have none here.
+
+    With `only`, the incidents are those of a fleet in which no other service fails.
+    """
     services, overrides = world.global_services(), overrides_by_cluster(world)
     failed_before: dict[str, list[frozenset[str]]] = {}
     for incident in previous_incidents:
@@ -78,7 +87,7 @@ def rotation_incidents(
             failed_before.setdefault(cluster, []).append(affected)
     groups: dict[tuple[str, str], dict[str, _OutOfRotationState]] = {}
     unconfirmed, idle = _services_with_failed_first_check(world), idle_standbys(world)
-    for key in dict.fromkeys([*world.service_ledgers, *sorted(unconfirmed)]):
+    for key in [only] if only else dict.fromkeys([*world.service_ledgers, *sorted(unconfirmed)]):
         name, ledger = str(key), world.service_ledgers.get(key, ServiceLedger())
         if key not in services or name not in plan.services:
             continue
@@ -112,6 +121,7 @@ def rotation_incidents(
             ):
                 state = _ramp_up_state(world.clock, spec, ledger, ledger_entry_keys)
             state = state or _partial_rotation_state(world, name, spec, service, ledger, cluster)
+            state = state and _with_target_failure(state, world, key, cluster)
             state = _with_ingress_failures(state, failed_ingress_votes(world, key, cluster))
             if state is None or (state.incident_kind == "listener-out" and plan.clusters[cluster].sides_out):
                 continue  # `gtm.incidents.clusters` reports a listener that is out for all services.
@@ -121,6 +131,14 @@ def rotation_incidents(
         incident = _incident(split, kind, cluster, state_by_service)
         is_healthy = kind in ("awaiting-failback", "recovering")
         yield _with_overload(world, services, incident) if is_healthy else incident
+
+
+def _with_target_failure(
+    state: _OutOfRotationState, world: World, key: ServiceKey, cluster: str
+) -> _OutOfRotationState:
+    is_failing = state.incident_kind in ("cluster-out", "address-failing")
+    reason = foreign_text(failed_target_reason(world, key, cluster)) if is_failing else ""
+    return dataclasses.replace(state, explanation=f"{state.explanation} ({reason})") if reason else state
 
 
 def _with_ingress_failures(
@@ -136,7 +154,7 @@ def _with_ingress_failures(
         if all(vote.is_unreached and vote.causes != (IngressCause.CLUSTER,) for vote in votes)
     ]
     failure = f"the HTTP check fails at {abbreviate_names(list(votes_by_address))}"
-    explanation = f"{state.explanation if state else failure} ({min(reasons)})"
+    explanation = f"{state.explanation if state else failure} ({foreign_text(min(reasons))})"
     if unreached:
         explanation = (
             f"{abbreviate_names(unreached)} has never responded to gtm's checks, although another address did"
@@ -403,6 +421,20 @@ def _failing_addresses(
     return addresses
 
 
+def _describe_states(state_by_service: Mapping[str, _OutOfRotationState]) -> str:
+    """Give the first few explanations. If they differ, name the services of each."""
+    services_by_explanation: dict[str, list[str]] = {}
+    for name in sorted(state_by_service):
+        services_by_explanation.setdefault(state_by_service[name].explanation, []).append(name)
+    if len(services_by_explanation) == 1:
+        return next(iter(services_by_explanation))
+    groups = list(services_by_explanation.items())
+    parts = [f"{explanation} for {abbreviate_names(names)}" for explanation, names in groups[:MAX_NAMED]]
+    if rest := sum(len(names) for _, names in groups[MAX_NAMED:]):
+        parts.append(f"it differs for {rest} more")
+    return "; ".join(parts)
+
+
 def _incident(
     split: FleetTrafficSplits,
     incident_kind: str,
@@ -411,7 +443,7 @@ def _incident(
 ) -> Incident:
     incident_id, services = f"{incident_kind}/{cluster}", sorted(state_by_service)
     names, first = abbreviate_names(services), services[0]
-    detail = state_by_service[first].explanation + ("" if len(services) == 1 else f" for {first}")
+    detail = _describe_states(state_by_service)
     reaction = describe_failover(split, services, cluster)
     next_step = f"Repair {cluster}. `gtm explain {first}` shows the failing checks."
     summary = f"{cluster} is out of rotation for {names}: {detail}"

@@ -45,6 +45,20 @@ def target_incidents(world: World, plan: RoutingPlan) -> Iterator[Incident]:
         yield from _unproven_checks(name, votes)
 
 
+def failed_target_reason(world: World, key: ServiceKey, cluster: str) -> str:
+    """Return the most common reason why the witnesses' checks of a cluster's targets fail, or ''."""
+    targets = world.global_services()[key].spec.targets or ()
+    reasons = Counter(
+        vote.reason
+        for votes in world.target_votes.get(key, {}).values()
+        for target in targets
+        if target.cluster == cluster
+        for vote in votes.targets.get(target.key, {}).values()
+        if not vote.healthy and vote.reason
+    )
+    return min(reasons, key=lambda reason: (-reasons[reason], reason), default="")
+
+
 def failed_ingress_votes(world: World, key: ServiceKey, cluster: str) -> dict[str, list[AddressVote]]:
     """Return the witnesses' votes on each address of a cluster that has left by the default HTTP check."""
     ledger, profile = world.service_ledgers.get(key), world.profiles.get(cluster)

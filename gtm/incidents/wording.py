@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING
 
 from gtm.model.incident import Incident
 from gtm.model.plan import Route, RoutingPlan
+from gtm.model.syntax.printable import escape_line
 
 if TYPE_CHECKING:  # `gtm status` imports this module, and must start without the resource models.
     from gtm.incidents.figures import FleetTrafficSplits
@@ -31,6 +32,11 @@ def message_fingerprint(text: str) -> str:
 def as_sentence(text: str) -> str:
     """Capitalize a phrase and end it with a period."""
     return f"{text[:1].upper()}{text[1:].rstrip('.')}."
+
+
+def foreign_text(text: str) -> str:
+    """Return another server's text as one printable line. It gets no backticks, which mark gtm's commands."""
+    return escape_line(text).replace("`", "'")
 
 
 def abbreviate_names(names: Sequence[str]) -> str:

@@ -12,8 +12,8 @@ class ForecastResult(StrEnum):
     """`ok`: all traffic is served within the limits. `capacity-unknown`: every service stays available, but
     its capacity or demand is unknown. `caveat`: a cluster is nearly full, a recovery plan must be run, a
     bound service does not move, etcd loses its quorum, or a peer misses the change. `failing`: traffic is not
-    served, or a limit is exceeded. `rejected`: a safety check rejects the change. `unknown`: the state is out
-    of date, or a target has no check result."""
+    served, a limit is exceeded, or no site has a manager, DNS node or current etcd member left. `rejected`: a
+    safety check rejects the change. `unknown`: the state is out of date, or a target has no check result."""
 
     OK = "ok"
     CAPACITY_UNKNOWN = "capacity-unknown"

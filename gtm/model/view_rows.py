@@ -97,6 +97,8 @@ class ClusterRow(Struct):
     """The unhealthy endpoints of the single-active services for which the cluster is a reachable standby."""
     unknown: EndpointCount = 0
     """The targets that stay in rotation, but have no current check result. `healthy` omits them."""
+    site: Annotated[str | UnsetType, absent_means("")] = UNSET
+    """The declared site, which other clusters can share. Absent if the site has the cluster's name."""
 
 
 class WitnessRow(Struct):

@@ -21,13 +21,13 @@ from gtm.control.views.outage import outage_checks_of
 from gtm.control.views.readiness import readiness_metrics
 from gtm.control.views.sampling import MAX_PAUSE_S, PAUSE_FACTOR, is_small_state
 from gtm.control.writes.agent_access import endpoints_with_users
-from gtm.incidents.compute import compute_activity, compute_incidents
+from gtm.incidents.compute import compute_activity, compute_incidents, incidents_of_service
 from gtm.incidents.dns import remember_removed_hosts, remember_unexported_hosts
 from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.folding import fold_excess
 from gtm.incidents.resources import routing_findings
 from gtm.incidents.shutdowns import services_shut_down
-from gtm.model.ids import DnsName, ServiceName, Side
+from gtm.model.ids import DnsName, ServiceKey, ServiceName, Side
 from gtm.model.incident import Activity, Incident
 from gtm.model.plan import Liveness, RoutingPlan
 from gtm.model.world import World
@@ -98,6 +98,17 @@ class IncidentTracker:
             await self.analyze_resources()
         inputs = self._manager.world, self._manager.plan, self._facts(database)
         return await asyncio.get_running_loop().run_in_executor(executor, self._compute, *inputs)
+
+    async def of_service(self, key: ServiceKey, executor: Executor) -> list[Incident]:
+        """Return one service's current incidents, also those that the list has folded."""
+        await self.update_in_thread(executor=executor)
+        return await asyncio.get_running_loop().run_in_executor(executor, self._select, key)
+
+    def _select(self, key: ServiceKey) -> list[Incident]:
+        with self._lock:
+            assert self._inputs is not None
+            incidents, inputs = self._unfolded, self._inputs
+        return incidents_of_service(incidents, key, *inputs)
 
     def _compute(self, world: World, plan: RoutingPlan, facts: LocalProcessHealth) -> list[Incident]:
         with self._lock:

@@ -10,6 +10,7 @@ from gtm.health.overrides import ActiveOverrides, resolve_overrides
 from gtm.incidents import figures
 from gtm.incidents.services import is_passive
 from gtm.incidents.wording import abbreviate_names
+from gtm.model.incident import Incident
 from gtm.model.outage import ClusterChecks
 from gtm.model.override import Override
 from gtm.model.plan import RoutingPlan
@@ -24,14 +25,34 @@ _SERVICE_PROBLEMS = {
     "recovering": "Requests succeed here again, and traffic is returning.",
 }
 _UNKNOWN_TARGETS = "Some of its targets have no current check result. Those targets stay in rotation."
+_DEGRADING_KINDS = frozenset(
+    {"cluster-out", "cluster-degraded", "address-failing", "address-intermittent", "host-certificate-missing"}
+)
+"""These incidents ask for a repair of their cluster, which its totals can hide among many services."""
 
 
 def with_health(
-    rows: Iterable[ClusterRow], world: World, plan: RoutingPlan, services: Iterable[ServiceSummary]
+    rows: Iterable[ClusterRow],
+    world: World,
+    plan: RoutingPlan,
+    services: Iterable[ServiceSummary],
+    incidents: Iterable[Incident] = (),
 ) -> list[ClusterRow]:
     """Add `health` to each cluster's row. `services` is sorted with the worst first."""
     problems = [service for service in services if service.health in _SERVICE_PROBLEMS]
-    return [replace(row, health=_health(row, world, plan, problems)) for row in rows]
+    repairs = [incident for incident in incidents if incident.kind in _DEGRADING_KINDS]
+    return [
+        replace(row, health=_with_repair(_health(row, world, plan, problems), row, repairs)) for row in rows
+    ]
+
+
+def _with_repair(health: ClusterHealth, row: ClusterRow, repairs: Sequence[Incident]) -> ClusterHealth:
+    incidents = [each for each in repairs if row.name in each.clusters]
+    if not incidents or health.level != "ok":
+        return health
+    services = sorted({name for incident in incidents for name in incident.services})
+    scope = f" for {abbreviate_names(services)}" if services else ""
+    return replace(health, level="warning", label="degraded", summary=f"It has an active incident{scope}.")
 
 
 def _health(

@@ -50,12 +50,14 @@ def assess_forecast(
     rejections: Sequence[str] = (),
     action: str = "change",
     loses_quorum: bool = False,
+    control_plane_losses: Sequence[str] = (),
 ) -> Assessment:
     """Return the verdict on a forecast that starts from `plan`.
 
     `world` has the demand that the forecast assumes, and `is_current` says whether it follows etcd. `lost`
     names the clusters whose loss is simulated. `rejections` are the safety checks that `action` fails.
-    `loses_quorum` says whether etcd would lose its quorum.
+    `loses_quorum` says whether etcd would lose its quorum, and `control_plane_losses` describe the parts of
+    gtm that no site would have left.
     """
     over_limit = {load.cluster for load in forecast.loads if load.after > load.limit * LIMIT_TOLERANCE}
     over_limit |= _over_shared_limits(forecast, world, plan, lost)
@@ -72,6 +74,8 @@ def assess_forecast(
         yield from _outages(forecast)
         if over_limit:
             yield ForecastResult.FAILING, f"{_names(over_limit)} would be over the limit"
+        if control_plane_losses:
+            yield ForecastResult.FAILING, control_plane_losses[0]
         if silent := _silent_clusters_in_use(forecast, plan, lost):
             yield ForecastResult.UNKNOWN, f"traffic needs {_names(silent)}, whose agent is silent"
         if unchecked := _unchecked_clusters_in_use(forecast, world, plan, lost):

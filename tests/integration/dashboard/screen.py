@@ -109,6 +109,7 @@ async def take_pictures() -> None:
             await screen.browser.until("document.querySelector('fieldset button')")
             await screen.browser.run("document.querySelector('fieldset button:nth-of-type(3)').click()")
             await screen.browser.until("document.querySelector('.gauge')")
+            await screen.browser.until("!document.body.innerText.includes('Computing')")
             await _take(screen.browser, "dashboard-whatif")
             await screen.store.commit([], [*fleet.signals("us"), *fleet.signals("eu", failing="web")])
             await screen.browser.run("location.hash = '#/graph'")

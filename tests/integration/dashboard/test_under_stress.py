@@ -35,6 +35,14 @@ spec:
     - fault: {abort: {httpStatus: 503, percentage: {value: 50}}}
       route: [{destination: {host: web.shop.global}}]
 """
+ERRORS_RISE_AT_THE_MARK = """(() => {
+  const { spec } = [...document.querySelectorAll('gtm-chart')].find(({ spec }) => spec.label === 'Errors');
+  const { at } = spec.marks.find(({ label }) => label.startsWith('apply'));
+  const all = spec.series.flatMap(({ points }) => points);
+  const step = all[1][0] - all[0][0];
+  const isCalmBefore = all.every(([x, percent]) => x >= at - step || !percent);
+  return isCalmBefore && all.some(([x, percent]) => x >= at && percent === 50);
+})()"""
 MAIN = "document.querySelector('main').innerText"
 
 
@@ -78,7 +86,7 @@ async def test_the_charts_show_the_errors_of_a_bad_change(screen):
     await screen.store.commit([], [aborted_calls(name, record=1) for name in fleet.CLUSTERS])
     await browser.until_text("gtm rollback 1")
     await browser.until(f"{cells('Errors', 2)} === '50 %|0 %|0 %|0 %|0 %'")
-    await browser.until("document.querySelectorAll('gtm-chart')[1].spec.marks.length")
+    await browser.until(ERRORS_RISE_AT_THE_MARK)
     assert "Prometheus" not in await browser.run(MAIN)
     await check_accessibility(browser)
 

@@ -149,7 +149,7 @@ def test_explain_and_the_api_show_each_vote_as_plain_text():
     assert [(each.name, each.healthy) for each in rows] == [("cdn", 1), ("fra", 1), ("nyc", 1)]
     assert cluster_lines(rows)["fra"] == "active, agent none, gateways none, endpoints 1/2 healthy"
     (alert,) = alarms(world, plan, 0, etcd_connected=True)
-    assert alert.startswith(f"shop/web: failing health checks in fra: {FRA1}.")
+    assert alert.startswith(rf"shop/web: failing health checks in fra: {FRA1} (body \u001b[2J\n).")
 
 
 @pytest.mark.parametrize("fault", ["drain", "withdraw", "freeze"])

@@ -2,14 +2,19 @@
 // The recovery page: whether each site can be lost, and each recovery plan's evidence. It is read-only.
 
 import { h, prose } from "/dashboard/dom.js";
-import { duration, number, table, tag } from "/dashboard/words.js";
+import { duration, number, sitesOf, table, tag } from "/dashboard/words.js";
 
 const TONES = { ready: "good", unknown: "held", running: "held" };
 const ANSWERS = { ready: "yes", "not-ready": "no" };
 
 export const load = (api) => api.get("recovery");
 
-export function view({ data, stale }) {
+export function view({ status, data, stale }) {
+  const clustersBySite = new Map(sitesOf(status.clusters));
+  const title = (site) => {
+    const names = (clustersBySite.get(site) ?? []).map(({ name }) => name).join(", ");
+    return [site, names !== site && [" ", h("div", { class: "quiet small" }, names)]];
+  };
   // A page that has lost its manager must not keep saying "ready".
   const verdict = (state, text) => (stale ? tag("held", "unknown") : tag(TONES[state] ?? "bad", text));
   return [
@@ -17,7 +22,7 @@ export function view({ data, stale }) {
       h("p", { class: "quiet" }, "gtm checks each standby regularly. Missing or old evidence counts as unknown.")),
     !data ? h("p", { class: "quiet" }, "Loading…") : [
       h("section", { class: "card", "aria-label": "Sites" }, table("Losing one site at a time", ["Site", "Can be lost", "Details"],
-        data.sites.map((site) => [site.site, site.state === "ready" && site.reasons.length ? verdict("unknown", "yes, with caveats") : verdict(site.state, ANSWERS[site.state] ?? "unknown"), [
+        data.sites.map((site) => [title(site.site), site.state === "ready" && site.reasons.length ? verdict("unknown", "yes, with caveats") : verdict(site.state, ANSWERS[site.state] ?? "unknown"), [
           site.assumption && h("p", {}, `DNS fails over only ${site.assumption}.`),
           site.reasons.map((reason) => h("p", {}, prose(reason))),
           site.commands.map((command) => h("p", {}, "After fencing it: ", h("code", {}, command)))]]))),

@@ -2,6 +2,7 @@
 // The page of one service: its incidents, rollout, traffic, shares by source, health by cluster, and the explanation of the plan.
 
 import { h } from "/dashboard/dom.js";
+import { certificateList } from "/dashboard/certificates.js";
 import { checkTable } from "/dashboard/checks.js";
 import { explanation } from "/dashboard/explanation.js";
 import { activityList, incidentList, singleActiveTable } from "/dashboard/incidents.js";
@@ -24,13 +25,23 @@ export async function load(api, [namespace, name], choice) {
   if (!rows.length) throw new NotFound(`There is no service ${chosen}.`);
   const source = rows.some((row) => row.source === choice.source) ? choice.source : rows[0].source;
   const from = `from=${encodeURIComponent(source)}`;
-  const [service, flows, lines, past, measured, checks, rollouts, events] = await Promise.all([
+  const [service, flows, lines, past, measured, checks, rollouts, events, incidents] = await Promise.all([
     api.get(`services/${chosen}`), api.get(`flows?service=${encodeURIComponent(chosen)}`),
     api.get(`services/${chosen}/explain?${from}`), api.get(`services/${chosen}/history?${from}`),
     api.get(`services/${chosen}/traffic?range_s=${rangeOf(choice)}`), api.get(`checks?service=${encodeURIComponent(chosen)}&limit=100`),
-    api.seldom("rollouts"), loadEvents(api, { service: chosen, limit: MARKED_EVENTS }),
+    api.seldom("rollouts"), loadEvents(api, { service: chosen, limit: MARKED_EVENTS }), loadIncidents(api, chosen),
   ]);
-  return { chosen, rows, source, service, flows, lines, past, measured, checks, events, rollout: currentRollout(rollouts, chosen) };
+  return { chosen, rows, source, service, flows, lines, past, measured, checks, events, incidents, rollout: currentRollout(rollouts, chosen) };
+}
+
+// `gtm dashboard` also serves this page for an older manager, which has only the fleet's list.
+async function loadIncidents(api, service) {
+  try {
+    return await api.get(`services/${service}/incidents`);
+  } catch (error) {
+    if (error.status !== 404) throw error;
+    return (await api.status()).incidents.filter((incident) => incident.services.includes(service));
+  }
 }
 
 // Activity that names no service affects all services of its clusters.
@@ -52,8 +63,9 @@ export function view(page) {
     h("div", { class: "head" }, h("h2", { id: "shares" }, "Traffic split"), !dnsOnly && h("p", { class: "quiet small" }, "Thick bar: planned. Thin bar: where clients arrive, smoothed over up to 5 min.")), shares(data, status.clusters));
   return [
     head,
-    incidentList(status.incidents.filter((incident) => incident.services.includes(data.chosen)), now),
+    incidentList(data.incidents, now),
     activityList(status.activity.filter((activity) => affects(activity, data)), now),
+    certificateList(status.certificates?.filter((row) => row.service === data.chosen), status.etcd_connected),
     singleActiveTable(status.single_active?.filter((group) => group.services.includes(data.chosen))),
     data.rollout && rolloutCard(data.rollout),
     dnsOnly ? [addresses(data, now), split] : [traffic(data.measured, status, marks), responses(data.measured, marks), subsets(data.measured)],

@@ -3,7 +3,7 @@
 
 import { h, prose } from "/dashboard/dom.js";
 import { grouping, sourceCell } from "/dashboard/sources.js";
-import { duration, few, groupBy, isDnsOnly, number, table, tag } from "/dashboard/words.js";
+import { duration, few, groupBy, isDnsOnly, number, sitesOf, table, tag } from "/dashboard/words.js";
 
 const WAYS = { without: "is lost", drain: "is drained" };
 const TONES = { ok: "good", "capacity-unknown": "idle", caveat: "held", unknown: "held", failing: "bad", rejected: "bad" };
@@ -29,7 +29,9 @@ async function everyLoss(api, draw) {
 }
 
 const activeNames = (status) => status.clusters.filter((cluster) => cluster.state === "active").map((cluster) => cluster.name);
-const isLost = (status, name) => status.clusters.some((cluster) => cluster.name === name && cluster.liveness === "LOST");
+// The loss of a cluster that serves nothing changes nothing, but its row must not be green. The keys are labels of its health.
+const DEAD = { LOST: "already lost", "all down": "already down" };
+const deadText = (status, name) => DEAD[status.clusters.find((cluster) => cluster.name === name).health.label];
 // A selected cluster may have been removed or renamed since.
 const selection = (choice, status) => (choice.gone ?? []).filter((name) => activeNames(status).includes(name));
 
@@ -43,8 +45,13 @@ export function view(page) {
   const { status, data, choice, choose, kept } = page;
   const [names, gone, way] = [activeNames(status), selection(choice, status), choice.way ?? "without"];
   const { results = {}, count = 0, at = 0 } = kept.losses ?? {};
-  const toggle = (name) => choose({ gone: gone.includes(name) ? gone.filter((other) => other !== name) : [...gone, name] });
-  const losesAll = way === "without" && names.every((name) => gone.includes(name) || isLost(status, name));
+  const toggle = (label, members) => {
+    const isPressed = members.every((name) => gone.includes(name));
+    const others = gone.filter((name) => !members.includes(name));
+    return h("button", { type: "button", "aria-pressed": String(isPressed), onclick: () => choose({ gone: isPressed ? others : [...others, ...members] }) }, label);
+  };
+  const sharedSites = sitesOf(status.clusters.filter(({ name }) => names.includes(name))).filter(([, clusters]) => clusters.length > 1);
+  const losesAll = way === "without" && names.every((name) => gone.includes(name) || deadText(status, name));
   const isLoaded = data?.one && data.gone.join() === gone.join() && data.way === way;
   return [
     h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "Forecast a cluster loss or drain"), h("p", { class: "quiet" }, "Forecasts use the same logic as live routing. They do not change traffic.")),
@@ -53,7 +60,8 @@ export function view(page) {
       names.some((name) => !results[name]) && h("p", { class: "quiet" }, `Computing… ${count > 20 ? `${Object.keys(results).length} of ${count} done` : ""}`)),
     h("section", { class: "card", "aria-labelledby": "chosen" },
       h("h2", { id: "chosen" }, gone.length ? `If ${gone.join(" and ")} ${gone.length > 1 ? WAYS[way].replace("is", "are") : WAYS[way]}` : "Choose clusters"),
-      h("fieldset", { class: "choices" }, h("legend", { class: "spoken" }, "Clusters"), names.map((name) => h("button", { type: "button", "aria-pressed": String(gone.includes(name)), onclick: () => toggle(name) }, name)),
+      h("fieldset", { class: "choices" }, h("legend", { class: "spoken" }, "Clusters"), names.map((name) => toggle(name, [name])),
+        sharedSites.map(([site, clusters]) => toggle(`site ${site}`, clusters.map(({ name }) => name))),
         h("select", { "aria-label": "Scenario", onchange: (event) => choose({ way: event.target.value }) }, Object.entries(WAYS).map(([key, text]) => h("option", { value: key, selected: key === way }, text)))),
       gone.length > 0 && (isLoaded
         ? [verdict(data.one.verdict, page), way === "drain" && slider(choice, choose),
@@ -75,7 +83,7 @@ function lossTable(names, results, page) {
   const dnsOnly = isDnsOnly(page.status);
   return table("Losing one cluster at a time", ["Lost cluster", "Result", ...(dnsOnly ? [] : ["Highest remaining utilization"]), h("span", { class: "spoken" }, "Details")], names.map((name) => {
     const fullest = results[name].totals.filter((row) => row.limit).sort((a, b) => b.after / b.limit - a.after / a.limit)[0];
-    return [name, isLost(page.status, name) ? tag("bad", "already lost") : verdictTag(results[name].verdict, page), ...(dnsOnly ? [] : [fullest ? `${fullest.cluster}: ${Math.round((100 * fullest.after) / fullest.limit)} % of its limit` : "unknown"]),
+    return [name, deadText(page.status, name) ? tag("bad", deadText(page.status, name)) : verdictTag(results[name].verdict, page), ...(dnsOnly ? [] : [fullest ? `${fullest.cluster}: ${Math.round((100 * fullest.after) / fullest.limit)} % of its limit` : "unknown"]),
       h("button", { type: "button", class: "plain", "aria-label": `Details of losing ${name}`, onclick: () => page.choose({ gone: [name], way: "without" }) }, "Details")];
   }));
 }

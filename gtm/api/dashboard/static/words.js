@@ -43,6 +43,9 @@ export function groupBy(items, keyOf) {
   return [...groups];
 }
 
+// Return [site, clusters] pairs, by name. A cluster that names no site is a site of its own.
+export const sitesOf = (clusters) => groupBy(clusters, (cluster) => cluster.site ?? cluster.name).sort(([a], [b]) => a.localeCompare(b));
+
 // Whether these clusters have only targets. gtm then steers by DNS alone, and sees no requests.
 export const isDnsOnly = (status, clusters = status.clusters) => Boolean(status.standalone) || (clusters.length > 0 && clusters.every((cluster) => !cluster.has_agent));
 

@@ -2,12 +2,13 @@
 // The overview page: incidents, planned activity, traffic flow and the health of each cluster.
 
 import { h, prose } from "/dashboard/dom.js";
+import { certificateList } from "/dashboard/certificates.js";
 import { checkTable } from "/dashboard/checks.js";
 import { flowPicture } from "/dashboard/flow.js";
 import { activityList, headline, incidentList, singleActiveTable } from "/dashboard/incidents.js";
 import { mergeFlows, sourceCell } from "/dashboard/sources.js";
 import { eventList, loadEvents } from "/dashboard/timeline.js";
-import { FEW, ageNote, duration, isDnsOnly, isSilent, number, standing, table, tag } from "/dashboard/words.js";
+import { FEW, ageNote, duration, isDnsOnly, isSilent, number, sitesOf, standing, table, tag } from "/dashboard/words.js";
 
 const RECENT_EVENTS = 4;
 const LISTED_ADDRESSES = 8;
@@ -40,6 +41,7 @@ export function view({ status, data, mayAct, width, grey, frozen, overdue, now }
         status.settled ? "" : " · changes in progress")),
     incidentList(status.incidents, now),
     activityList(status.activity, now),
+    certificateList(status.certificates, status.etcd_connected),
     singleActiveTable(status.single_active),
     status.nodes?.length > 1 && h("section", { class: "card", "aria-labelledby": "nodes" }, h("h2", { id: "nodes" }, "Nodes"),
       table("This node and its peers", ["Node", "DNS", "State", "Incidents", "Details"], status.nodes.map((node) => nodeRow(node, status)))),
@@ -54,6 +56,7 @@ export function view({ status, data, mayAct, width, grey, frozen, overdue, now }
       flows.length > 0 && h("details", {}, h("summary", {}, "Show as a table"),
         table(`Planned share of each source's ${hasDemand ? "demand" : "traffic"}, by cluster`, ["Source", "Cluster", "Share", ...(hasDemand ? ["Requests/s (smoothed)"] : []), "Services"],
           largest(flows).map((flow) => [sourceCell(flow.source), flow.cluster, `${flow.share} %`, ...(hasDemand ? [flowRate(flow)] : []), String(flow.services)])))),
+    siteTable(status.clusters),
     h("section", { "aria-labelledby": "clusters", class: "lead" }, h("h2", { id: "clusters" }, "Clusters"),
       h("div", { class: "grid" }, shown(status).map((cluster) => card(cluster, flows, mayAct, status.incidents))),
       many && h("details", {}, h("summary", {}, `All ${status.clusters.length} clusters`), h("div", { class: "card" },
@@ -66,6 +69,13 @@ export function view({ status, data, mayAct, width, grey, frozen, overdue, now }
       h("div", { class: "head" }, h("h2", { id: "recent" }, "Recent changes"), h("a", { href: "#/decisions" }, "All changes")),
       eventList(data.events)),
   ];
+}
+
+// Without a site that differs from its cluster, this would only repeat the clusters.
+function siteTable(clusters) {
+  const member = (cluster) => h("span", {}, cluster.name, " ", tag(standing(cluster).tone, standing(cluster).word));
+  return clusters.some((cluster) => cluster.site) && h("section", { class: "card tall", "aria-labelledby": "sites" }, h("h2", { id: "sites" }, "Sites"),
+    table("Sites and their clusters, which can fail together", ["Site", "Clusters"], sitesOf(clusters).map(([site, members]) => [site, h("div", { class: "members" }, members.map(member))])));
 }
 
 const NODE_TONES = { self: "good", synced: "good", settling: "idle", connecting: "idle", differs: "held", silent: "bad" };
@@ -105,7 +115,7 @@ function card(cluster, flows, mayAct, incidents) {
   const isDrained = ["draining", "drained"].includes(word);
   // A drain does not end errors that a change caused, or that all clusters share. Their incident names the next step.
   const hasErrors = word === "failing" && incidents.some(({ kind, clusters }) => kind === "service-errors" && clusters.includes(cluster.name));
-  const details = [cluster.region, !silent && cluster.unknown && `${cluster.unknown} unknown`, !silent && cluster.passive_replicas && `${cluster.passive_replicas} on standby`, cluster.has_agent && `${gatewayCount(cluster)} gateways in rotation`, !silent && rate && `${number(rate)} requests/s planned`];
+  const details = [cluster.site && `site ${cluster.site}`, cluster.region !== cluster.site && cluster.region, !silent && cluster.unknown && `${cluster.unknown} unknown`, !silent && cluster.passive_replicas && `${cluster.passive_replicas} on standby`, cluster.has_agent && `${gatewayCount(cluster)} gateways in rotation`, !silent && rate && `${number(rate)} requests/s planned`];
   return h("article", { class: `card cluster ${tone}`, "data-key": cluster.name },
     h("div", { class: "head" }, h("h3", {}, cluster.name), tag(tone, word)),
     h("p", { class: silent && "old" }, h("span", { class: "big number" }, `${cluster.healthy} of ${cluster.endpoints}`), h("span", { class: "quiet small" }, silent ? " were healthy" : " endpoints healthy")),

@@ -2,7 +2,8 @@
 """Answers for each site whether every service could be restored after its loss.
 
 Invariant: a site is ready only if the forecast of its loss is neither failing nor unknown. The forecast is
-that of `gtm whatif`, but assumes that the operator has run the printed commands.
+that of `gtm whatif`, but assumes that the operator has run the printed commands. A loss that leaves no
+manager, DNS node or current etcd member fails both.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -62,8 +63,7 @@ def recovery_status(
 ) -> RecoveryStatus:
     """`etcd` is None for `gtm up`, which has none."""
     plans, unplanned = tuple(fleet_readiness(world, observer).values()), unplanned_services(world)
-    declared = world.clusters()
-    site_of = {name: declared[name].site if name in declared else name for name in world.cluster_names()}
+    site_of = _site_by_cluster(world)
     reporting = {name for name in site_of if is_agent_live(world, name)} | world.agentless_clusters()
     down = (site_of.keys() - reporting) | observer.failing_clusters
     stranded = _stranded_services(world, routing, site_of, reporting)
@@ -84,8 +84,7 @@ def recovery_status(
             *([store.problem] if store.problem else []),
             *_plan_findings(affected, lost),
             *(_unplanned_finding(entry) for entry in unplanned if entry.active in {"", *lost}),
-            *_process_findings(world, site, "manager", "manager"),
-            *(_process_findings(world, site, "dns", "DNS node") if etcd else ()),
+            *_process_findings(world, {site}, has_etcd=etcd is not None),
             *(finding for name, finding in stranded.get(site, {}).items() if name not in covered),
             *((Readiness.READY, caveat) for caveat in manual.caveats),
         ]
@@ -189,6 +188,7 @@ def forecast_loss(
     lost: Collection[str],
     *,
     is_current: bool,
+    has_etcd: bool = False,
     drained: Collection[str] = (),
     rejections: Sequence[str] = (),
 ) -> tuple[Outlook, Assessment]:
@@ -219,8 +219,25 @@ def forecast_loss(
         rejections=rejections,
         action="drain",
         loses_quorum=loss.verdict.etcd.keeps_quorum is False,
+        control_plane_losses=_control_plane_losses(world, loss, lost) if has_etcd else (),
     )
     return replace(outlook, verdict=assessment.verdict), assessment
+
+
+def _control_plane_losses(world: World, loss: AfterLoss, lost: Collection[str]) -> list[str]:
+    """Return what no site would have left. A site that keeps one of its clusters is not lost."""
+    site_of = _site_by_cluster(world)
+    sites = {site_of[name] for name in lost} - {site for name, site in site_of.items() if name not in lost}
+    if not sites:
+        return []
+    problem = loss.verdict.etcd.problem
+    findings = [*([problem] if problem else []), *_process_findings(world, sites, has_etcd=True)]
+    return [reason for state, reason in findings if state is Readiness.NOT_READY]
+
+
+def _site_by_cluster(world: World) -> dict[str, str]:
+    declared = world.clusters()
+    return {name: declared[name].site if name in declared else name for name in world.cluster_names()}
 
 
 def _needed_recoveries(plans: Iterable[PlanReadiness], lost: Collection[str]) -> tuple[NeededRecovery, ...]:
@@ -296,11 +313,13 @@ def _unplanned_finding(entry: UnplannedService) -> Finding:
     )
 
 
-def _process_findings(world: World, site: str, role: str, label: str) -> Iterator[Finding]:
+def _process_findings(world: World, sites: Collection[str], *, has_etcd: bool) -> Iterator[Finding]:
     witnesses = world.witnesses()
-    names = [name for name, heartbeat in world.heartbeats.items() if role in (heartbeat.roles or ())]
-    if names and all(name in witnesses and witnesses[name].site == site for name in names):
-        yield Readiness.NOT_READY, f"no {label} is running at another site"
+    labels = {"manager": "manager"} | ({"dns": "DNS node"} if has_etcd else {})
+    for role, label in labels.items():
+        names = [name for name, heartbeat in world.heartbeats.items() if role in (heartbeat.roles or ())]
+        if names and all(name in witnesses and witnesses[name].site in sites for name in names):
+            yield Readiness.NOT_READY, f"no {label} is running at another site"
 
 
 def _needed_failed_link(links: FailedLinks, service: ServicePlan, site: str, site_of: dict[str, str]) -> str:

@@ -155,6 +155,14 @@ def test_the_answer_is_yes_only_if_whatif_agrees(state, members, result, readine
     assert readiness == "ready" or eu.reasons[0].startswith(verdict["summary"])
 
 
+def test_whatif_fails_if_no_other_site_has_a_current_etcd_member():
+    world, members = settle_ledgers(loaded_fleet(40)), etcd("eu", member("us", has_leader=False))
+    verdict = whatif_json(world, WhatIf(without=["eu"]), {}, ANY_OBSERVER, members)["verdict"]
+    eu = answer(world, "eu", members)
+    assert (verdict["result"], eu.state) == ("failing", "not-ready")
+    assert eu.reasons == (verdict["summary"],)
+
+
 @pytest.mark.parametrize(("rps", "state"), [(5, "ready"), (50, "not-ready")])
 def test_the_standby_needs_capacity_for_the_clients_that_a_takeover_would_move(rps, state):
     world = settle_ledgers(with_load(web_fleet({"withoutQuorum": "hold"}), rps))
