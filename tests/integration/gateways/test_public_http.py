@@ -79,6 +79,15 @@ class Client:
             location = response.headers.get("location")
             return (response.status, location) if location else response.status
 
+    async def backend_headers(self, *sent: tuple[str, str]) -> dict[str, str] | int:
+        """Return the headers that the backend gets through the plain HTTP port, or the error's status."""
+        url = f"http://{self.site.address}:{self.site.ports['public_http']}/"
+        async with (
+            aiohttp.ClientSession() as session,
+            session.get(url, headers=[("host", WEB), *sent], allow_redirects=False) as response,
+        ):
+            return (await response.json())["headers"] if response.status == 200 else response.status
+
     async def until(self, expected: object, *arguments: str, **headers: str) -> None:
         """Envoy acknowledges a change before its workers use it."""
 
@@ -120,7 +129,7 @@ async def test_only_the_listed_hosts_are_redirected_and_a_new_list_drains_nothin
     before = await client.site.envoy.counters(modified)
     await client.configure(WEB, APPS)
     await client.until((308, f"https://{WEB}/a?b=%20c"), WEB, "/a?b=%20c")
-    assert await client.get("WEB.example.com.:8080", x_forwarded_proto="https") == (308, f"https://{WEB}/")
+    assert await client.get("WEB.example.com.:8080") == (308, f"https://{WEB}/")
     assert await client.get("a.apps.test") == (308, "https://a.apps.test/")
     # The wildcard's certificate is for one label, and not for another service's host.
     assert [await client.get(host) for host in ("b.a.apps.test", LEGACY, "unknown.test")] == [200, 200, 404]
@@ -164,14 +173,53 @@ async def test_a_trusted_proxys_address_and_scheme_count(client: Client) -> None
     await client.until((308, f"https://{WEB}/"), x_forwarded_for="192.0.2.8", x_forwarded_proto="http")
 
 
-async def test_a_gateways_restrictions_apply(client: Client) -> None:
+PROTO, FOR = "x-forwarded-proto", "x-forwarded-for"
+MAY_BE_HTTPS = (
+    [(PROTO, "https")],
+    [(PROTO, "HTTPS")],
+    [(PROTO, "wss")],
+    [(PROTO, "https, http")],
+    [(PROTO, "http"), (PROTO, "https")],
+    [("forwarded", "proto=https")],
+    [("forwarded", 'for="[2001:db8::1]";Proto="HTTPS", for=192.0.2.8;proto=http')],
+    [("forwarded", "proto=http"), ("forwarded", "proto=https"), (PROTO, "http")],
+    [(FOR, "192.0.2.8")],
+    [("forwarded", "for=192.0.2.8")],
+)
+PLAIN_HTTP = (
+    [],
+    [(PROTO, "http")],
+    [(PROTO, "http"), (FOR, "192.0.2.8")],
+    [("forwarded", "for=192.0.2.8;host=https.test;proto=http")],
+    [("x-gtm-claimed-proto", "https")],
+    [("x_forwarded_proto", "https")],
+)
+
+
+async def test_an_untrusted_tls_proxy_is_not_redirected_and_gains_no_trust(client: Client) -> None:
+    usual = await client.backend_headers()
+    assert "x-gtm-claimed-proto" not in await client.backend_headers((PROTO, "https"))
+    await client.configure(WEB)
+    await client.until((308, f"https://{WEB}/"))
+    for sent in MAY_BE_HTTPS:
+        received = await client.backend_headers(*sent)
+        assert received != 308, sent
+        assert received[PROTO] == "http"
+        assert received["x-envoy-external-address"] == usual["x-envoy-external-address"]
+        assert received.keys() - {"forwarded"} == usual.keys()
+    assert [await client.backend_headers(*sent) for sent in PLAIN_HTTP] == [308] * len(PLAIN_HTTP)
+
+
+@pytest.mark.parametrize("redirected", [(), (WEB,)])
+async def test_a_gateways_restrictions_apply_despite_an_untrusted_claim(client: Client, redirected) -> None:
     routes = istio("VirtualService", f"hosts: [{WEB}], gateways: [a], http: [{TO_WEB}]")
     https = f"{{hosts: [{WEB}], port: {{number: 443, protocol: HTTPS}}, {SIMPLE}}}"
     http = f"{{hosts: [{WEB}], port: {{number: 80, protocol: HTTP}}, tls: {{httpsRedirect: true}}}}"
-    await client.configure(port=8443)
+    await client.configure(*redirected, port=8443)
     for servers, expected in ((https, 403), (f"{http}, {https}", (301, f"https://{WEB}:8443/a"))):
         await apply(client.mesh, istio("Gateway", f"servers: [{servers}]") + routes)
         await client.until(expected, f"{WEB}:8080", "/a", x_forwarded_proto="https")
+        assert await client.get(path="/a", forwarded="proto=https") == expected
         assert await client.get(tls=True) == 200
 
 
