@@ -43,13 +43,6 @@ def omissions(service: ServicePlan) -> Iterator[tuple[DnsName, ClusterName, Beca
         yield from ((host, cluster, reasons[cluster]) for cluster in sorted(reasons))
 
 
-def answered_without_certificate(service: ServicePlan, host: DnsName) -> set[ClusterName]:
-    """Return the sites that DNS returns for a host although only others have its certificate."""
-    gap = service.certificate_gaps.get(host) if service.certificate_gaps else None
-    routes = plan_of_host(service, host).client_routes()
-    return {site for route in routes for site in route.weights if gap and site in gap.lacking}
-
-
 def _without_lacking(route: Route, host: DnsName, gap: CertificateGap) -> Route:
     listed = (*route.weights, *(fallback.cluster for fallback in route.fallbacks))
     omitted = [cluster for cluster in listed if cluster in gap.lacking]

@@ -2,8 +2,8 @@
 """Finds the clients that an override would leave without a working cluster or address."""
 
 from collections.abc import Iterator
+from itertools import islice
 
-from gtm.model.certificate_routes import answered_without_certificate
 from gtm.model.geography.areas import abbreviate_areas
 from gtm.model.hold import Hold, HoldKind
 from gtm.model.ids import ServiceKey
@@ -15,6 +15,7 @@ from gtm.model.world import World
 from gtm.routing.answered_addresses import answered_families
 from gtm.routing.failing_checks import moves_to_failing_checks
 from gtm.routing.guards.override_effects import OverrideEffect, describe_forecast, matching_route
+from gtm.routing.simulation.certificates import moves_without_certificate
 from gtm.routing.single_active.commands import move_command
 
 
@@ -25,7 +26,7 @@ def override_holds(effect: OverrideEffect) -> Iterator[Hold]:
         messages = _check_last_cluster(effect.old_world, override, service, before, after)
         if is_address_or_host_name(override.cluster) and not messages:
             messages = _check_last_of_family(override, service, before, after)
-        for message in messages or _check_last_certificate(override, service, before, after):
+        for message in messages or _check_certificates(effect, service):
             yield Hold(kind=HoldKind.OUTAGE, subject=service, message=message, needs_admin=True)
     for service, move in moves_to_failing_checks(effect.old_world, before, effect.new_world, after).items():
         message = f"{service}: after the {override.action} of {override.cluster}, {move}"
@@ -52,17 +53,14 @@ def _check_last_cluster(
     return [f"{summary} for {sources}; forecast: {describe_forecast(broken_routes[0])}"]
 
 
-def _check_last_certificate(
-    override: Override, service: str, before: RoutingPlan, after: RoutingPlan
-) -> list[str]:
-    old, new = before.services.get(service), after.services[service]
+def _check_certificates(effect: OverrideEffect, service: str) -> list[str]:
+    override, new = effect.override, effect.after.services[service]
+    old = effect.before.services.get(service, new)
     return [
         f"{service}: after the {override.action} of {override.cluster}, DNS would send clients of {host} to "
-        f"{join_names(sorted(sites))}, without a valid certificate"
-        for host in new.certificate_gaps or ()
-        if (sites := answered_without_certificate(new, host))
-        and not (old and answered_without_certificate(old, host))
-    ][:1]
+        f"{join_names(sites)}, without a valid certificate"
+        for host, sites in islice(moves_without_certificate(effect.new_world, service, old, new), 1)
+    ]
 
 
 def _check_last_of_family(

@@ -31,7 +31,7 @@ from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.host_certificates import certificate_rows
 from gtm.manager.planning.cycle import Cycle, affects_data_planes, next_cycle
 from gtm.model.certificate_report import CertificateReport, CertificateStatus, HostCertificateState
-from gtm.model.document import DnsPublicationSpec, DnsZone, DrillPlanSpec, GlobalService
+from gtm.model.document import ClientMap, DnsPublicationSpec, DnsZone, DrillPlanSpec, GlobalService
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
@@ -108,6 +108,16 @@ def answers(table, host):
 def drained(world, site):
     drain = Override(cluster=site, action=Action.DRAIN, owner="ann", reason="", created_at=0.0, step=1.0)
     return world.evolve(overrides=Map({"drain": drain}))
+
+
+def with_client_localities(world):
+    localities = [
+        {"name": site, "locality": {"region": site}, "cidrs": [f"10.{number}.0.0/16"]}
+        for number, site in enumerate(("eu", "us"))
+    ]
+    spec = {"localities": localities, "default": "us"}
+    client_map = ClientMap.model_validate({"metadata": {"name": "default"}, "spec": spec})
+    return world.evolve(documents=world.documents.set(client_map.key, client_map))
 
 
 PLAIN = {"us": {"public_https": "never"}}
@@ -256,6 +266,21 @@ def test_an_expiry_that_passes_while_the_agent_is_silent_opens_an_incident():
     assert (incident.severity, incident.clusters) == ("critical", ("eu",))
 
 
+def loss_result(world):
+    planned = replan(None, world)
+    loss = apply_loss(world, planned, ["eu"], LossVerdict())
+    outlook, _ = forecast_loss(
+        forecast_baseline(world, planned.plan), world, loss, (), ["eu"], is_current=True
+    )
+    return outlook.verdict.result
+
+
+def is_drill_rejected(world):
+    method = [{"name": "drain", "provider": {"fault": "drain", "cluster": "eu"}}]
+    drill = DrillPlanSpec.model_validate({"title": "drain", "method": method})
+    return any("certificate" in each for each in check_drill(world, drill, forecast(world, drill)))
+
+
 @pytest.mark.parametrize(
     ("states", "result"),
     [
@@ -271,16 +296,8 @@ def test_an_expiry_that_passes_while_the_agent_is_silent_opens_an_incident():
 )
 def test_whatif_and_drills_need_a_standby_with_the_certificate(states, result):
     world = fleet(**states)
-    planned = replan(None, world)
-    loss = apply_loss(world, planned, ["eu"], LossVerdict())
-    outlook, _ = forecast_loss(
-        forecast_baseline(world, planned.plan), world, loss, (), ["eu"], is_current=True
-    )
-    assert outlook.verdict.result == result
-    method = [{"name": "drain", "provider": {"fault": "drain", "cluster": "eu"}}]
-    drill = DrillPlanSpec.model_validate({"title": "drain", "method": method})
-    rejections = check_drill(world, drill, forecast(world, drill))
-    assert any("certificate" in each for each in rejections) == (result == "failing")
+    assert loss_result(world) == result
+    assert is_drill_rejected(world) == (result == "failing")
 
 
 @pytest.mark.parametrize(("state", "gateways"), [(MISSING, None), (None, PLAIN), (OTHER_NAME, PLAIN)])
@@ -310,9 +327,22 @@ def test_doctor_predicts_the_wait_of_a_sixth_site(issued_days_ago, waiting, is_l
         ({"us": MISSING, "ap": MISSING}, True),
         ({"us": MISSING}, False),
         (dict.fromkeys(ADDRESSES, EXPIRED), False),
+        ({"gateways": PLAIN, "us": None}, True),
+        ({"gateways": PLAIN, "us": OTHER_NAME}, True),
+        ({"gateways": PLAIN, "us": None, "eu": EXPIRED, "ap": EXPIRED, "hosts": (SHOP,)}, False),
+        ({"gateways": PLAIN, "us": None, "eu": EXTERNAL, "hosts": (SHOP,)}, False),
     ],
 )
 def test_the_drain_of_the_last_site_with_the_certificate_is_held(states, is_held):
     world = fleet(**states)
     holds = override_holds(plan_override(world, drained(world, "eu").overrides["drain"]))
     assert [f"clients of {SHOP} to us" in hold.message for hold in holds] == ([True] if is_held else [])
+
+
+@pytest.mark.parametrize(("standby", "is_failing"), [("us", True), ("ap", False)])
+def test_drains_whatif_and_drills_agree_on_a_plain_http_site_with_clients_of_its_own(standby, is_failing):
+    orders = {"eu": ["eu", standby], "us": ["us", "ap"]}
+    world = with_client_localities(fleet(FAILOVER | {"orderByLocality": orders}, gateways=PLAIN, us=None))
+    holds = list(override_holds(plan_override(world, drained(world, "eu").overrides["drain"])))
+    verdicts = bool(holds), loss_result(world) == "failing", is_drill_rejected(world)
+    assert verdicts == (is_failing,) * 3
