@@ -11,6 +11,8 @@ from pathlib import Path
 import aiohttp
 import dns.asyncquery
 import dns.message
+import dns.rcode
+import dns.tsig
 import grpc
 from aioquic.asyncio import QuicConnectionProtocol
 from aioquic.h3.connection import H3_ALPN, H3Connection
@@ -22,6 +24,7 @@ from etcd3 import etcdrpc
 from gtm.lab.topology import DNS_ORIGIN
 from gtm.xds.sidecar.node import CREDENTIAL_HEADER
 from tests.integration.dns.test_proxied import header as proxy_header
+from tests.support import challenges
 from tests.support.xds_client import RawStream, ads_pb2_grpc, node
 
 TIMEOUT_S = 60
@@ -32,10 +35,11 @@ _REJECTIONS = {"UNAVAILABLE", "UNAUTHENTICATED", "PERMISSION_DENIED"}
 
 @dataclass(frozen=True)
 class Credential:
-    """An identity directory, a token, or neither."""
+    """An identity directory, a token, a TSIG key, or nothing."""
 
     directory: Path | None = None
     token: str = ""
+    tsig_key: dns.tsig.Key | None = None
 
     def ssl_context(self):
         context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
@@ -117,6 +121,15 @@ async def proxied_dns_query(address, _credential, *, is_tcp):
             return client.recv(4096)[2 if is_tcp else 0 :]
 
     return bool(dns.message.from_wire(await asyncio.to_thread(exchange)).answer)
+
+
+async def acme_update(address, credential, *, transport):
+    host, _, port = address.rpartition(":")
+    update = challenges.update(DNS_ORIGIN, credential.tsig_key, DNS_ORIGIN, seed=transport)
+    response = await getattr(dns.asyncquery, transport)(update, host, port=int(port), timeout=TIMEOUT_S)
+    rcode = dns.rcode.to_text(response.rcode())
+    assert rcode in {"NOERROR", "REFUSED"}, rcode
+    return rcode == "NOERROR"
 
 
 class Http3Request(QuicConnectionProtocol):

@@ -21,6 +21,7 @@ from gtm.lab.topology import CONTROL_DOMAIN
 from gtm.xds.resource import ASSIGNMENT, CLUSTER, LISTENER
 from tests.e2e.port_clients import (
     Credential,
+    acme_update,
     dns_over_https,
     dns_query,
     etcd_read,
@@ -31,6 +32,7 @@ from tests.e2e.port_clients import (
     xds,
 )
 from tests.e2e.world import MARKS
+from tests.support import challenges
 from tests.support.listening import listening_ports
 from tests.support.ports import free_port
 from tests.support.standalone import Standalone, zone
@@ -40,6 +42,7 @@ pytestmark = MARKS
 SECURITY = Path(__file__).parents[2] / "SECURITY.md"
 STATUS = "/api/v1/status"
 WEB = "web.shop.global"
+ACME_KEY, UNLISTED_KEY = "acme", "unlisted"
 
 
 class Port(NamedTuple):
@@ -53,8 +56,8 @@ class Port(NamedTuple):
 class LabWithOptionalPorts(Lab):
     def write_files(self):
         super().write_files()
-        self.bundles, self.callers, self.dot, self.doq, self.doh, self.proxied = (
-            f"127.0.0.1:{free_port()}" for _ in range(6)
+        self.bundles, self.callers, self.dot, self.doq, self.doh, self.proxied, self.acme = (
+            f"127.0.0.1:{free_port()}" for _ in range(7)
         )
         identity = self.paths.identity("bundle")
         issue_identity(self.paths.ca_dir(CONTROL_DOMAIN), "bundle", "endpoint", identity)
@@ -66,6 +69,9 @@ class LabWithOptionalPorts(Lab):
             "dns-1": {"dns": {"listen": [self.topology.dns_nodes[0].dns_address], "workers": 1, "tls": tls}},
         }
         additions["dns-1"]["dns"]["proxied"] = {"listen": [self.proxied], "trusted": ["127.0.0.1/32"]}
+        keys = challenges.write_keys(self.paths.documents.with_name("tsig.key"), ACME_KEY, UNLISTED_KEY)
+        additions["dns-1"]["dns"] |= {"acme_listen": self.acme, "tsig_key_files": [str(keys)]}
+        self.allow_challenges()
         gateways = yaml.safe_load(self.paths.config("agent-eu").read_text())["gateways"]
         additions["agent-eu"]["gateways"] = [gateways[0] | {"http3": True}, *gateways[1:]]
         self.add_tcp_service()
@@ -79,6 +85,12 @@ class LabWithOptionalPorts(Lab):
         resources = list(yaml.safe_load_all(self.paths.documents.read_text()))
         checkout = next(resource for resource in resources if resource["metadata"]["name"] == "checkout")
         checkout["spec"]["ports"][0] |= {"protocol": "TCP", "gatewayPort": self.tcp_port}
+        self.paths.documents.write_text(yaml.safe_dump_all(resources))
+
+    def allow_challenges(self):
+        resources = list(yaml.safe_load_all(self.paths.documents.read_text()))
+        (dns_zone,) = (resource for resource in resources if resource["kind"] == "DnsZone")
+        dns_zone["spec"]["acme"] = {"keys": [{"name": ACME_KEY}]}
         self.paths.documents.write_text(yaml.safe_dump_all(resources))
 
     async def start_load(self):
@@ -121,6 +133,8 @@ def control_plane_ports(lab, standalone):
         "DNS over HTTPS": Port([lab.doh], dns_over_https),
         "DNS with PROXY over UDP": Port([lab.proxied], partial(proxied_dns_query, is_tcp=False), "udp"),
         "DNS with PROXY over TCP": Port([lab.proxied], partial(proxied_dns_query, is_tcp=True)),
+        "ACME updates over UDP": Port([lab.acme], partial(acme_update, transport="udp"), "udp"),
+        "ACME updates over TCP": Port([lab.acme], partial(acme_update, transport="tcp")),
     }
 
 
@@ -167,6 +181,8 @@ def issue_credentials(lab, standalone, directory):
         "API token": Credential(token=lab.paths.token.read_text().strip()),
         "owner token": Credential(token=(standalone.state / "token").read_text().strip()),
         "sidecar token": Credential(token=(lab.paths.identity("sidecar-orders") / "token").read_text()),
+        "TSIG key in the zone's acme.keys": Credential(tsig_key=challenges.key(ACME_KEY)),
+        "other TSIG key": Credential(tsig_key=challenges.key(UNLISTED_KEY)),
         "none": Credential(),
     }
 
