@@ -9,7 +9,6 @@ import ssl
 import subprocess
 import sys
 import time
-from collections import Counter
 from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
@@ -195,83 +194,104 @@ async def standby_and_restarts(directory):
         assert not any("web.elsewhere" in path.name for path in (directory / "state/acme").iterdir())
 
 
+class Load:
+    """Requests over each version of HTTP, new handshakes, and one WebSocket that stays open."""
+
+    def __init__(self, site, session, relay):
+        self.site, self.session, self.socket = site, session, None
+        self.verify = {"ssl": site.trust, "server_hostname": HOST}
+        self.bases = {version: f"http://127.0.0.1:{port}" for version, port in relay.ports.items()}
+        self.bases["h1"] = f"https://127.0.0.1:{site.eu.public}"
+        self.rounds, self.serials = 0, set()
+
+    async def call(self, version, **headers):
+        options = self.verify if version == "h1" else {}
+        url = f"{self.bases[version]}/bytes?n={CHUNK}"
+        async with self.session.get(url, headers=headers, **options) as response:
+            return response.status == 200 and len(await response.read()) == CHUNK
+
+    async def check_round(self):
+        calls = *map(self.call, 2 * list(self.bases)), self.call("h1", connection="close")
+        assert all(await asyncio.gather(*calls))
+        await self.socket.send_str("hello")
+        assert await self.socket.receive_str() == "eu: hello"
+        self.serials.add((await self.site.served()).serial_number)
+        self.rounds += 1
+
+    async def run_until(self, condition):
+        async with asyncio.timeout(400):
+            while not await condition():
+                await self.check_round()
+                await asyncio.sleep(0.2)
+
+    async def run_until_certificates(self, count):
+        async def has_certificates():
+            return len(self.serials) >= count
+
+        await self.run_until(has_certificates)
+
+    async def listener_changes(self):
+        url = f"http://{self.site.eu.admin}/stats?filter=listener_manager.listener_(mod|in_pl)"
+        async with self.session.get(url) as stats:
+            return await stats.text()
+
+
+@asynccontextmanager
+async def connected_load(site, directory):
+    async with AsyncExitStack() as stack:
+        relay = ClientEnvoy(directory)
+        await relay.start("127.0.0.1", site.eu.public, HOST, site.ca.root)
+        stack.push_async_callback(relay.close)
+        session = await stack.enter_async_context(aiohttp.ClientSession(headers={"host": HOST}))
+        load = Load(site, session, relay)
+        await until_answered(lambda: load.call("h3"))
+        socket = session.ws_connect(f"{load.bases['h1']}/socket", **load.verify)
+        load.socket = await stack.enter_async_context(socket)
+        yield load
+
+
+async def check_outage_of_ca(site, load, outage_s):
+    """An outage that starts with a renewal opens an incident, which the next certificate closes."""
+    down_since_s = []
+
+    def fail_from_the_next_order(path, _):
+        if path == "/order-plz" and not down_since_s:
+            down_since_s.append(time.time())
+        is_down = down_since_s and time.time() < down_since_s[0] + outage_s
+        return problem(503, "serverInternal") if is_down else None
+
+    async def has_incident(expected=True):
+        return ("renewal-failing" in await site.alerts()) is expected
+
+    assert await has_incident(False)
+    certificates = len(load.serials)
+    site.ca.intercept = fail_from_the_next_order
+    await load.run_until(has_incident)
+    assert "serverInternal" in await site.alerts()
+    await load.run_until_certificates(certificates + 1)
+    await load.run_until(lambda: has_incident(False))
+
+
 async def renewals_and_outage(directory):
     lifetime_s = 100
     async with standby(directory, lifetime_s=lifetime_s) as site, AsyncExitStack() as stack:
-        eu, ca = site.eu, site.ca
+        ca = site.ca
         ca.window = lambda: time.time() - 3600
         await site.apply(zone(acme={"gateways": True}), service_document(str(WEB), [HOST]))
-        await stack.enter_async_context(eu.agent())
+        await stack.enter_async_context(site.eu.agent())
         await site.until_valid()
-        relay = ClientEnvoy(directory / "client")
-        await relay.start("127.0.0.1", eu.public, HOST, ca.root)
-        stack.push_async_callback(relay.close)
-        session = await stack.enter_async_context(aiohttp.ClientSession(headers={"host": HOST}))
-        direct, verify = f"https://127.0.0.1:{eu.public}", {"ssl": site.trust, "server_hostname": HOST}
-        bases = {version: f"http://127.0.0.1:{port}" for version, port in relay.ports.items()} | {
-            "h1": direct
-        }
+        load = await stack.enter_async_context(connected_load(site, directory / "client"))
+        changes = await load.listener_changes()
 
-        async def call(version, **headers):
-            options = verify if version == "h1" else {}
-            async with session.get(
-                f"{bases[version]}/bytes?n={CHUNK}", headers=headers, **options
-            ) as response:
-                return response.status == 200 and len(await response.read()) == CHUNK
-
-        await until_answered(lambda: call("h3"))
-        socket = await stack.enter_async_context(session.ws_connect(f"{direct}/socket", **verify))
-        calls, serials = Counter(), set()
-
-        async def load():
-            """Check one round of requests, a new handshake, and the stream."""
-            assert all(await asyncio.gather(*map(call, 2 * list(bases)), call("h1", connection="close")))
-            await socket.send_str("hello")
-            assert await socket.receive_str() == "eu: hello"
-            serials.add((await site.served()).serial_number)
-            calls["rounds"] += 1
-            await asyncio.sleep(0.2)
-
-        async def load_until(condition):
-            async with asyncio.timeout(400):
-                while not await condition():
-                    await load()
-
-        async def listener_changes():
-            async with session.get(
-                f"http://{eu.admin}/stats?filter=listener_manager.listener_(mod|in_pl)"
-            ) as stats:
-                return await stats.text()
-
-        async def has_certificates(count):
-            return len(serials) >= count
-
-        changes = await listener_changes()
-        await load_until(lambda: has_certificates(10))
+        await load.run_until_certificates(10)
         ca.window = lambda: time.time() + 0.3 * lifetime_s
-        await load_until(lambda: has_certificates(12))
+        await load.run_until_certificates(12)
         assert all(order.get("replaces") for order in site.orders()[1:])
         assert ca.log.read_text().count("is a replacement of") >= 11
 
-        down_since_s = []
-
-        def fail_from_the_next_order(path, _):
-            if path == "/order-plz" and not down_since_s:
-                down_since_s.append(time.time())
-            is_down = down_since_s and time.time() < down_since_s[0] + lifetime_s / 4
-            return problem(503, "serverInternal") if is_down else None
-
-        async def has_incident(expected=True):
-            return ("renewal-failing" in await site.alerts()) is expected
-
-        assert await has_incident(False)
-        ca.intercept = fail_from_the_next_order
-        await load_until(has_incident)
-        assert "serverInternal" in await site.alerts()
-        await load_until(lambda: has_certificates(13))
-        await load_until(lambda: has_incident(False))
-        assert await listener_changes() == changes
-        print(f"{calls['rounds']} rounds, {len(serials)} certificates")
+        await check_outage_of_ca(site, load, lifetime_s / 4)
+        assert await load.listener_changes() == changes
+        print(f"{load.rounds} rounds, {len(load.serials)} certificates")
 
 
 if __name__ == "__main__":
