@@ -30,6 +30,13 @@ def test_a_standby_that_waits_for_failback_gets_no_clients():
     assert answered(Incident("crash", 2, 8, "c2"), EXPIRY, failback="manual") == ["c1"]
 
 
+@pytest.mark.parametrize(("failback", "expected"), [("manual", ["c1", "c2"]), ("auto", ["c1", "c2", "c1"])])
+def test_a_wait_for_failback_outranks_the_expired_certificate_of_the_serving_site(failback, expected):
+    """This costs requests that frozen routing serves, but only the operator knows that c1 may serve again."""
+    incidents = Incident("no-certificate", 2, 180, "c2"), Incident("crash", 10, 20, "c1")
+    assert answered(*incidents, failback=failback) == expected
+
+
 def test_the_silence_of_an_agent_moves_nothing():
     assert answered(Incident("agent-lost", 5, 80, "c1"), EXPIRY) == ["c1"]
     assert answered(EXPIRY, Incident("agent-lost", 30, 80, "c1")) == ["c1", "c2"]
