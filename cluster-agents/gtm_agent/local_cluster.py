@@ -324,7 +324,8 @@ class AgentLocalComponents:
             kept_secrets=self.secret_owners.kept,
             plaintext_secrets=self.secret_owners.kept_plaintext,
             accepts_servers=isinstance(self.source, RegisteredSource) or UNSET,
-            has_tls_only_gateway=any(each.is_tls_only for each in self._settings.gateways) or UNSET,
+            tls_only_gateways=tuple(each.name for each in self._settings.gateways if each.is_tls_only)
+            or UNSET,
         )
 
     async def _identify_cluster(self) -> None:

@@ -90,8 +90,8 @@ class ClusterProfile(msgspec.Struct, frozen=True, kw_only=True):
     """Each service and secret file that its check may still send in plaintext without a `protocol`."""
     accepts_servers: bool | msgspec.UnsetType = msgspec.UNSET
     """True if the agent uses the Servers resources."""
-    has_tls_only_gateway: bool | msgspec.UnsetType = msgspec.UNSET
-    """True if a gateway's public listener has TLS, no `public_http` port and no trusted proxy."""
+    tls_only_gateways: tuple[str, ...] | msgspec.UnsetType = msgspec.UNSET
+    """The gateways whose public listener has TLS, no `public_http` port and no trusted proxy."""
 
 
 class LocalityHealth(msgspec.Struct, frozen=True, kw_only=True):

@@ -41,9 +41,7 @@ def gateway_use_of(world: World) -> GatewayUse:
         has_gateways=may_have_gateways(world),
         bypassing_services=bypassing,
         listeners_without_https=listeners_without_https(world.profiles),
-        tls_only_clusters=frozenset(
-            name for name, each in world.profiles.items() if each.has_tls_only_gateway
-        ),
+        tls_only_clusters=frozenset(name for name, each in world.profiles.items() if each.tls_only_gateways),
         reports=world.services,
         written_at=lambda key: world.revisions.get(keys.document(key)),
     )

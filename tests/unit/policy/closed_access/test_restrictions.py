@@ -14,7 +14,7 @@ from gtm.model.world import World
 from gtm.policy.closed_access.table import find_closed_access
 from gtm.policy.load import load_documents
 from gtm.policy.translate.document_set import build_document_set
-from tests.support.gateway_world import service_document
+from tests.support.gateway_world import cluster_document, service_document
 
 WEB = service_document("shop/web", hosts=["web.example.com"])
 GATEWAY = Gateway(name="eu-1", addresses=("192.0.2.1",), ports=GatewayPorts(ingress=15443, public=443))
@@ -206,12 +206,57 @@ def test_a_host_that_requires_https_is_reported_where_the_listener_may_lack_it(
     assert all(text in found[0] for text in expected or ())
 
 
-@pytest.mark.parametrize("is_tls_only", [True, False])
-def test_https_redirect_is_reported_where_no_plaintext_can_arrive(is_tls_only: bool) -> None:
-    profile = ClusterProfile(gateways=(GATEWAY,), has_tls_only_gateway=is_tls_only or msgspec.UNSET)
-    world = world_with().evolve(profiles=Map({"eu": profile}))
-    findings = prepare(world, [gateway("tls: {httpsRedirect: true}"), routes()]).findings
-    assert sum("has no effect in eu" in str(each) for each in findings) == is_tls_only
+REDIRECT = "tls: {httpsRedirect: true}"
+OTHER = msgspec.structs.replace(GATEWAY, name="eu-2")
+PRIVATE = msgspec.structs.replace(OTHER, ports=GatewayPorts(ingress=15443))
+TLS_ONLY = ClusterProfile(gateways=(GATEWAY,), tls_only_gateways=(GATEWAY.name,))
+MAY_GET_PLAINTEXT = ClusterProfile(gateways=(GATEWAY,))
+"""Its gateway has a plaintext port, trusts a proxy, is an external one, or has an agent of 0.9.0."""
+
+
+def fleet_of(profiles: dict[str, ClusterProfile | None], *stored: Document) -> World:
+    clusters = (cluster_document(name, f"{name}.example.org") for name in profiles)
+    reported = {name: profile for name, profile in profiles.items() if profile}
+    return world_with(*clusters, *stored).evolve(profiles=Map(reported))
+
+
+def redirect_severities(world: World, *documents: Document, is_restore: bool = False) -> list[str]:
+    preview = prepare(world, documents, is_restore=is_restore)
+    found = [each.severity for each in preview.findings if "has no effect in eu" in str(each)]
+    assert len(preview.failed_checks) == found.count("error")
+    related = prepare(world, documents, is_restore=is_restore, only_related_findings=True)
+    assert related.failed_checks == preview.failed_checks
+    return found
+
+
+@pytest.mark.parametrize(
+    ("profiles", "expected"),
+    [
+        ({"eu": TLS_ONLY}, ["error"]),
+        ({"eu": TLS_ONLY, "us": TLS_ONLY}, ["error"]),
+        ({"eu": TLS_ONLY, "us": ClusterProfile(gateways=(PRIVATE,))}, ["error"]),
+        ({"eu": TLS_ONLY, "us": MAY_GET_PLAINTEXT}, ["warning"]),
+        ({"eu": msgspec.structs.replace(TLS_ONLY, gateways=(GATEWAY, OTHER))}, ["warning"]),
+        ({"eu": TLS_ONLY, "us": None}, ["warning"]),
+        ({"eu": MAY_GET_PLAINTEXT}, []),
+        ({"eu": None}, []),
+    ],
+)
+def test_a_new_https_redirect_is_rejected_if_no_gateway_can_get_plaintext(profiles, expected) -> None:
+    assert redirect_severities(fleet_of(profiles), gateway(REDIRECT), routes()) == expected
+
+
+def test_the_public_ports_do_not_concern_an_egress_gateway() -> None:
+    assert redirect_severities(fleet_of({"eu": TLS_ONLY}), gateway(REDIRECT, selector="egressgateway")) == []
+
+
+def test_a_stored_https_redirect_without_effect_blocks_no_change_and_no_restore() -> None:
+    world = fleet_of({"eu": TLS_ONLY}, gateway(REDIRECT), routes())
+    for edited in (gateway(REDIRECT), gateway("tls: {mode: SIMPLE}", REDIRECT)):
+        assert redirect_severities(world, edited, routes()) == ["warning"]
+    assert redirect_severities(fleet_of({"eu": TLS_ONLY}), gateway(REDIRECT), is_restore=True) == ["warning"]
+    without_redirect = fleet_of({"eu": TLS_ONLY}, gateway("tls: {mode: SIMPLE}"))
+    assert redirect_severities(without_redirect, gateway(REDIRECT)) == ["error"]
 
 
 @pytest.mark.parametrize(("protocol", "kind", "port"), [("TCP", "TCPRoute", 5432), ("TLS", "TLSRoute", 443)])
