@@ -8,7 +8,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from gtm.incidents.wording import abbreviate_names, foreign_text
+from gtm.incidents.wording import abbreviate_names, failback_command, foreign_text
 from gtm.model.certificate_report import (
     CertificateRow,
     CertificateStatus,
@@ -20,6 +20,7 @@ from gtm.model.expiry import format_date
 from gtm.model.ids import ClusterName, DnsName, ServiceName
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.plan import RoutingPlan
+from gtm.model.reason import Reason
 from gtm.model.syntax.printable import escape_line
 from gtm.model.world import World
 from gtm.routing.certificate_gaps import PLAIN_HTTP_SITE
@@ -112,11 +113,11 @@ def host_certificate_incidents(
         elif row.certificate.is_late and row.certificate.is_acme:
             unrenewed.setdefault(row.cluster, []).append(row)
     for cluster, rows in missing.items():
-        yield _missing_incident(rows, is_silent=cluster not in world.heartbeats)
+        yield _missing_incident(plan, rows, is_silent=cluster not in world.heartbeats)
     yield from map(_renewal_incident, unrenewed.values())
 
 
-def _missing_incident(rows: Sequence[CertificateRow], *, is_silent: bool) -> Incident:
+def _missing_incident(plan: RoutingPlan, rows: Sequence[CertificateRow], *, is_silent: bool) -> Incident:
     rows = sorted(rows, key=lambda row: not row.has_clients)
     cluster, failing = rows[0].cluster, [row.host for row in rows if row.has_clients]
     incident = replace(
@@ -130,12 +131,29 @@ def _missing_incident(rows: Sequence[CertificateRow], *, is_silent: bool) -> Inc
     reaction = "No other site can take those clients, so DNS is unchanged."
     if is_silent:
         reaction = f"A silent agent moves no traffic. If clients fail, run `gtm drain {cluster}`."
+    elif waiting := _waiting_for_failback(plan, rows[0]):
+        command = failback_command(incident.id, [rows[0].service], waiting[0])
+        reaction = (
+            f"{waiting[0]} has the certificate, but waits for failback. To end the wait, run `{command}`."
+        )
     return replace(
         incident,
         severity=IncidentSeverity.CRITICAL,
         effect=f"DNS sends clients of {hosts} to {cluster}, where those that verify certificates {verb}.",
         reaction=reaction,
     )
+
+
+def _waiting_for_failback(plan: RoutingPlan, row: CertificateRow) -> list[ClusterName]:
+    """Return the clusters that have the row's certificate, and get no clients only because they wait."""
+    service = plan.services[row.service]
+    gap = (service.certificate_gaps or {}).get(row.host)
+    return [
+        fallback.cluster
+        for route in service.client_routes()
+        for fallback in route.fallbacks
+        if gap and fallback.cluster in gap.having and fallback.because.reason is Reason.AWAITING_FAILBACK
+    ]
 
 
 def _renewal_incident(rows: Sequence[CertificateRow]) -> Incident:

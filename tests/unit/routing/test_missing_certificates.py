@@ -32,6 +32,7 @@ from gtm.incidents.host_certificates import certificate_rows
 from gtm.manager.planning.cycle import Cycle, affects_data_planes, next_cycle
 from gtm.model.certificate_report import CertificateReport, CertificateStatus, HostCertificateState
 from gtm.model.document import ClientMap, DnsPublicationSpec, DnsZone, DrillPlanSpec, GlobalService
+from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
 from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
@@ -235,6 +236,18 @@ def test_an_incident_is_critical_only_while_clients_get_the_site():
     assert incidents(REDIRECTED).keys() == {"host-certificate-missing/us"}
     everywhere = incidents(fleet(eu=EXPIRED, us=EXPIRED, ap=EXPIRED))
     assert [each.clusters for each in everywhere.values() if each.severity == "critical"] == [("eu",)]
+
+
+def test_the_incident_names_the_failback_that_would_give_clients_a_certificate():
+    world = fleet(FAILOVER | {"failback": "manual"}, us=EXPIRED, ap=EXPIRED)
+    paths = ("eu/public", "eu/ingress")
+    ledger = ServiceLedger(
+        out=dict.fromkeys(paths, OutOfRotation(at=1.0, reason="unhealthy")),
+        returned=dict.fromkeys(paths, 2.0),
+    )
+    incident = incidents(world.evolve(service_ledgers=Map({WEB: ledger})))["host-certificate-missing/us"]
+    assert incident.severity == "critical"
+    assert "`gtm failback shop/web --cluster eu`" in incident.reaction
 
 
 def test_a_host_that_no_secret_names_may_be_for_plain_http_and_pages_nobody():
