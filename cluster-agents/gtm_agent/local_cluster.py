@@ -117,7 +117,8 @@ class AgentLocalComponents:
             settings.gateways,
             find_service,
             self._on_addresses_changed,
-            has_host_certificates=bool(self._certificates or self.acme),
+            has_acme=bool(self.acme),
+            has_host_certificates=bool(self._certificates),
         )
         self.balancers = ExternalLoadBalancerTracker(self._balancers_changed)
         self.self_probe = SelfProbe(

@@ -13,6 +13,8 @@ class PublicHttps(StrEnum):
 
     ALWAYS = "always"
     """The listener has a default certificate, or trusts a proxy's `X-Forwarded-Proto`."""
+    ACME = "acme"
+    """The agent obtains each host's certificate, and reports those that are missing."""
     OWN_CERTIFICATE = "own-certificate"
     """Only the hosts whose Gateway supplies a certificate."""
     NEVER = "never"
@@ -24,10 +26,12 @@ ListenersWithoutHttps = frozenset[tuple[ClusterName, PublicHttps]]
 
 
 def public_https(
-    *, has_certificate: bool, trusted_hops: int | None, has_host_certificates: bool
+    *, has_certificate: bool, trusted_hops: int | None, has_acme: bool, has_host_certificates: bool
 ) -> PublicHttps:
     if has_certificate or trusted_hops:
         return PublicHttps.ALWAYS
+    if has_acme:
+        return PublicHttps.ACME
     return PublicHttps.OWN_CERTIFICATE if has_host_certificates else PublicHttps.NEVER
 
 
@@ -38,5 +42,7 @@ def listeners_without_https(profiles: Mapping[ClusterName, ClusterProfile]) -> L
         (cluster, known.get(gateway.public_https or "", PublicHttps.UNKNOWN))
         for cluster, profile in profiles.items()
         for gateway in profile.gateways
-        if gateway.ports.public and not gateway.is_foreign and gateway.public_https != PublicHttps.ALWAYS
+        if gateway.ports.public
+        and not gateway.is_foreign
+        and gateway.public_https not in (PublicHttps.ALWAYS, PublicHttps.ACME)
     )

@@ -68,7 +68,7 @@ class Gateway(msgspec.Struct, frozen=True, kw_only=True):
     routes_by_host: bool | msgspec.UnsetType = msgspec.UNSET
     """The Host alone selects the service at the ingress listener, as in Istio's gateways and Envoy 1.36."""
     public_https: str | msgspec.UnsetType = msgspec.UNSET
-    """For which hosts the public listener sees HTTPS: `always`, `own-certificate` or `never`.
+    """For which hosts the public listener sees HTTPS: `always`, `acme`, `own-certificate` or `never`.
     Stored reports may lack it."""
 
     @property

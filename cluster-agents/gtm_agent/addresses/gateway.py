@@ -42,8 +42,10 @@ class GatewayAddressTracker:
         find_service: Callable[[ServiceKey], KubeService | None],
         on_change: Callable[[], None],
         *,
+        has_acme: bool = False,
         has_host_certificates: bool = False,
     ) -> None:
+        self._has_acme = has_acme
         self._has_host_certificates = has_host_certificates
         self._settings = settings
         self._find_service = find_service
@@ -79,6 +81,7 @@ class GatewayAddressTracker:
         return public_https(
             has_certificate=bool(gateway.public_certificate or gateway.public_secret or gateway.external),
             trusted_hops=gateway.public_trusted_hops,
+            has_acme=self._has_acme,
             has_host_certificates=self._has_host_certificates,
         ).value
 

@@ -3,6 +3,8 @@
 
 import pytest
 
+from gtm.model.public_https import listeners_without_https
+from gtm.model.report import ClusterProfile
 from gtm_agent.addresses.gateway import GatewayAddressTracker
 from gtm_agent.settings import GatewaySettings
 
@@ -22,3 +24,9 @@ def test_the_profile_says_for_which_hosts_the_listener_sees_https(settings, has_
         [gateway], lambda _: None, lambda: None, has_host_certificates=has_host_certificates
     )
     assert [each.public_https for each in tracker.gateways()] == [expected]
+
+
+def test_a_gateway_with_acme_does_not_count_as_lacking_https():
+    gateway = GatewaySettings(name="gw", address="192.0.2.1", public=443, public_http=80)
+    tracker = GatewayAddressTracker([gateway], lambda _: None, lambda: None, has_acme=True)
+    assert listeners_without_https({"eu": ClusterProfile(gateways=tracker.gateways())}) == frozenset()
