@@ -93,6 +93,7 @@ class AnswerOutput:
         self._zone_findings: tuple[str, ...] = ()
         self._creation_revisions: object = None
         self._parsed_zones: ParsedZones = {}
+        self._key_by_origin: Mapping[str, bytes] = {}
         self._zone_loader = ZoneLoader()
         self._awaits_zones = False
         self._expected_origins = self._origins_in_parent = frozenset[str]()
@@ -394,7 +395,6 @@ class AnswerOutput:
         """Compile a cycle with the zones of `parsed_cycle`, or else with its own."""
         world, parsed_cycle = cycle.world, parsed_cycle or cycle
         zones = self._signed_zones(parsed_cycle.world)
-        origins = {document.spec.origin for document in parsed_cycle.world.dns_zones()}
         spec = _client_map_of(world)
         with self._compile_seconds.time():
             plan, self._plan_deviations = narrow_plan(cycle, own_results)
@@ -420,9 +420,9 @@ class AnswerOutput:
                 outside=alias_results_by_wire_name,
             )
             loaded = {zone.key for zone in zones}
-            missing = [each for each in origins if name_from_text(each + ".").lower() not in loaded]
-            incomplete = self._origins_in_parent - origins
-            missing += self._expected_origins - origins - incomplete
+            missing = [origin for origin, key in self._key_by_origin.items() if key not in loaded]
+            incomplete = self._origins_in_parent.difference(self._key_by_origin)
+            missing += self._expected_origins.difference(self._key_by_origin, incomplete)
             table = compile_with(previous=self._table, missing=missing, incomplete=incomplete)
             if denied := {each for each in incomplete if is_denied(table, name_from_text(each + "."))}:
                 return compile_with(
@@ -436,6 +436,10 @@ class AnswerOutput:
             self._compiled_resources = world.documents
             self._creation_revisions = world.created
             self._alias_targets = external_alias_targets(self._zones)
+            self._key_by_origin = {
+                origin: self._key_by_origin.get(origin) or name_from_text(origin + ".").lower()
+                for origin in (resource.spec.origin for resource in world.dns_zones())
+            }
         return self._keys.sign(self._zones)
 
     def _services_of(self, world: World) -> Mapping[str, ServiceDns]:
