@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
 """Lists the public hosts' certificates that are missing or late, and opens an incident for each site.
 
-An incident waits until the agent finds the certificate late, so a new host pages nobody.
+An incident opens at once if DNS sends a host's clients to a site without the certificate, and HTTPS has been
+working for the host. Otherwise it waits until the agent finds the certificate late, so that a new host pages
+nobody.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
@@ -24,6 +26,12 @@ from gtm.model.reason import Reason
 from gtm.model.syntax.printable import escape_line
 from gtm.model.world import World
 from gtm.routing.certificate_gaps import PLAIN_HTTP_SITE
+from gtm.routing.simulation.certificates import ServiceInPlan, answered_without_certificate, reported_states
+
+_NEW_CERTIFICATE_S = 3600.0 + 900.0
+"""Let's Encrypt backdates a certificate by an hour, and agents wait 15 minutes for their first one."""
+
+type _StateByHostAndSite = Mapping[tuple[DnsName, ClusterName], HostCertificateState]
 
 
 def certificate_rows(world: World, plan: RoutingPlan, now_s: float | None) -> list[CertificateRow]:
@@ -31,24 +39,38 @@ def certificate_rows(world: World, plan: RoutingPlan, now_s: float | None) -> li
 
     `now_s` matters only for a silent agent, which cannot report an expiry. It moves no traffic.
     """
+    return _rows(world, plan, now_s, _failing_sites(world, plan))
+
+
+def _failing_sites(world: World, plan: RoutingPlan) -> _StateByHostAndSite:
+    return {
+        (host, site): state
+        for name, service in (plan.services.items() if world.certificates else ())
+        for host, site, state in answered_without_certificate(ServiceInPlan(world, name, service))
+    }
+
+
+def _rows(
+    world: World, plan: RoutingPlan, now_s: float | None, failing: _StateByHostAndSite
+) -> list[CertificateRow]:
     if not world.certificates:
         return []
     service_by_host = {host: name for name, service in plan.services.items() for host in service.hosts}
     rows = []
-    for cluster, states in sorted(_states_by_cluster(world, plan).items()):
+    for cluster, states in sorted(_states_by_cluster(world, plan, failing).items()):
         is_silent = cluster not in world.heartbeats
         for host, state in sorted(states.items()):
             is_unreported = is_silent and state.status is CertificateStatus.VALID
             if is_unreported and now_s is not None and now_s > state.until_s:
                 state = replace(state, status=CertificateStatus.EXPIRED, is_late=True)
             service = service_by_host.get(host, "")
-            if _needs_attention(plan, service, host, cluster, state):
+            if (host, cluster) in failing or _needs_attention(plan, service, host, cluster, state):
                 rows.append(_row(plan, service, host, cluster, state, is_silent=is_silent))
     return rows
 
 
 def _states_by_cluster(
-    world: World, plan: RoutingPlan
+    world: World, plan: RoutingPlan, failing: _StateByHostAndSite
 ) -> dict[ClusterName, dict[DnsName, HostCertificateState]]:
     states = {
         name: dict(report.hosts) for name, report in world.certificates.items() if name in plan.clusters
@@ -57,6 +79,8 @@ def _states_by_cluster(
         for host, gap in (service.certificate_gaps or {}).items():
             for cluster in gap.lacking:
                 states.setdefault(cluster, {}).setdefault(host, PLAIN_HTTP_SITE)
+    for (host, cluster), state in failing.items():
+        states.setdefault(cluster, {})[host] = state
     return states
 
 
@@ -103,18 +127,37 @@ def host_certificate_incidents(
     """
     missing: dict[ClusterName, list[CertificateRow]] = {}
     unrenewed: dict[ClusterName, list[CertificateRow]] = {}
-    for row in certificate_rows(world, plan, now_s):
+    failing = _failing_sites(world, plan)
+    for row in _rows(world, plan, now_s, failing):
         if only not in ("", row.service):
             continue
-        if row.certificate.may_need_none and not _is_in_gap(plan, row.service, row.host, row.cluster):
+        if (row.host, row.cluster) in failing and _has_https_worked(world, row, now_s):
+            missing.setdefault(row.cluster, []).append(row)
+        elif row.certificate.may_need_none and not _is_in_gap(plan, row.service, row.host, row.cluster):
             continue
-        if row.certificate.is_late and row.certificate.status is not CertificateStatus.VALID:
+        elif row.certificate.is_late and row.certificate.status is not CertificateStatus.VALID:
             missing.setdefault(row.cluster, []).append(row)
         elif row.certificate.is_late and row.certificate.is_acme:
             unrenewed.setdefault(row.cluster, []).append(row)
     for cluster, rows in missing.items():
         yield _missing_incident(plan, rows, is_silent=cluster not in world.heartbeats)
     yield from map(_renewal_incident, unrenewed.values())
+
+
+def _has_https_worked(world: World, row: CertificateRow, now_s: float | None) -> bool:
+    """Return whether a site redirects the row's host, or reports a certificate for it.
+
+    A new host's certificates arrive seconds apart, and residency or a drain can keep DNS from following the
+    first. A recent certificate therefore does not count while the row's is on its way.
+    """
+    states, own = reported_states(world, row.host).values(), row.certificate
+    if any(state.is_redirected for state in states):
+        return True
+    starts_s = [state.from_s for state in states if state.until_s]
+    is_on_its_way = own.status is CertificateStatus.MISSING and not (own.is_acme and own.error)
+    if is_on_its_way and not own.is_late:
+        return now_s is not None and any(start_s < now_s - _NEW_CERTIFICATE_S for start_s in starts_s)
+    return bool(starts_s)
 
 
 def _missing_incident(plan: RoutingPlan, rows: Sequence[CertificateRow], *, is_silent: bool) -> Incident:

@@ -50,6 +50,7 @@ from gtm.routing.inputs.demand import demand_of
 from gtm.routing.inputs.fleet import fleet_inputs_of
 from gtm.routing.inputs.service import ServiceInputs, all_service_inputs
 from gtm.routing.shares.site_orders import orders_by_source
+from gtm.routing.simulation.certificates import ServiceInPlan, describe_failing_sites
 from gtm.routing.simulation.cluster_load import service_loads
 from gtm.routing.simulation.failed_links import FailedLinks, explain_failed_links
 from gtm.routing.single_active.description import describe_active
@@ -288,10 +289,15 @@ def _host_lines(world: World, inputs: ServiceInputs, service_plan: ServicePlan) 
     if served := tuple(host for host in service_plan.hosts if host not in unserved):
         note = "" if inputs.spec.hosts else ", taken from the clusters' own ingress controllers"
         texts.insert(0, f"served as {_join_names(served)}{note}")
+    lines = [ExplanationLine(step="hosts", subject=str(inputs.key), text=text) for text in texts]
     mechanism = Mechanism.MISSING_CERTIFICATE.label
-    return [ExplanationLine(step="hosts", subject=str(inputs.key), text=text) for text in texts] + [
+    lines += [
         ExplanationLine(step="hosts", subject=cluster, text=str(because), mechanism=mechanism)
         for _, cluster, because in omissions(service_plan)
+    ]
+    return lines + [
+        ExplanationLine(step="hosts", subject=cluster, text=text)
+        for cluster, text in describe_failing_sites(ServiceInPlan(world, str(inputs.key), service_plan))
     ]
 
 

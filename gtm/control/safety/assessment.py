@@ -7,6 +7,7 @@ from dataclasses import dataclass, field, replace
 from gtm.control.preview.losses import MAX_WARNINGS, describe_losses
 from gtm.control.preview.warnings import preview
 from gtm.control.safety.answer_holds import answer_holds
+from gtm.control.safety.certificate_holds import certificate_holds
 from gtm.control.safety.change import Change, Origin
 from gtm.control.safety.comparison import Comparison
 from gtm.control.safety.confirmation import confirmation_errors, is_confirmed
@@ -38,6 +39,7 @@ _HOLD_CHECKS: tuple[Callable[[Comparison], Iterable[Hold]], ...] = (
     exposure_holds,
     serving_holds,
     server_holds,
+    certificate_holds,
 )
 _ALLOWED_IN_REVERSE = frozenset({HoldKind.REMOVAL, HoldKind.EXPOSURE})
 """A rollback may remove what its change added, and reopen what it closed."""

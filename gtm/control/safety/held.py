@@ -17,6 +17,7 @@ from gtm.control.safety.comparison import Comparison
 from gtm.model.hold import Hold, HoldKind, StoredHold
 from gtm.model.ids import DocumentName, ServiceKey
 from gtm.model.reason import Reason
+from gtm.routing.simulation.certificates import ServiceInPlan, answered_without_certificate
 
 _DEPENDS_ON_HEALTH = frozenset({HoldKind.OUTAGE, HoldKind.RETURN})
 _NOTHING_WORKS = frozenset(
@@ -89,7 +90,8 @@ class _Evidence:
     def _failing_clients(self, subject: str, *, is_proposed: bool) -> set[str]:
         """Return a label for each group of clients that a service or host does not serve."""
         planned, gateways = self._comparison.planned, self._comparison.gateways
-        service = (planned.after if is_proposed else planned.before).plan.services.get(subject)
+        state = planned.after if is_proposed else planned.before
+        service = state.plan.services.get(subject)
         if service is None:
             return set() if "/" in subject else set(self._answer_gaps[is_proposed].of(subject))
         failing = {gap for host in service.hosts for gap in self._answer_gaps[is_proposed].of(host)}
@@ -97,6 +99,10 @@ class _Evidence:
             str(route.source)
             for route in service.routes
             if not route.targets or (route.outcome and route.outcome.reason in _NOTHING_WORKS)
+        )
+        failing.update(
+            f"HTTPS clients of {host} at {site}"
+            for host, site, _ in answered_without_certificate(ServiceInPlan(state.world, subject, service))
         )
         if gateways:
             failing.update(gateways.failures(ServiceKey.parse(subject), is_proposed=is_proposed))

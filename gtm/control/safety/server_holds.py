@@ -8,6 +8,7 @@ because nobody has checked it. A report can lag behind the resource, so each cou
 
 from collections.abc import Iterator, Mapping
 from collections.abc import Set as AbstractSet
+from functools import partial
 from itertools import islice
 
 from msgspec import UNSET
@@ -18,10 +19,10 @@ from gtm.control.writes.proposed_state import only_services
 from gtm.model.document import Servers
 from gtm.model.document.servers import ServersSpec, socket_text
 from gtm.model.hold import Hold, HoldKind, is_removable
-from gtm.model.ids import ClusterName, ServiceKey
+from gtm.model.ids import ClusterName, ServiceKey, ServiceName
 from gtm.model.locality import Locality, topology_labels
 from gtm.model.persistent_map import Map
-from gtm.model.plan import Source
+from gtm.model.plan import ServicePlan, Source
 from gtm.model.report import LocalityHealth, ServiceReport
 from gtm.model.syntax.humanize import join_names
 from gtm.model.world import World
@@ -33,37 +34,58 @@ _FIX = "first add another server, and wait until it is healthy"
 
 
 def server_holds(comparison: Comparison) -> Iterator[Hold]:
+    for old, kept in _edited_servers(comparison):
+        for loss in () if is_removable(old) else islice(_losses(comparison, old, kept), 1):
+            yield Hold(
+                kind=HoldKind.OUTAGE,
+                subject=str(old.service),
+                message=f"{old.service}: this takes away {loss}",
+                fix=_FIX,
+                resources=(str(old.key),),
+            )
+
+
+def plans_without_lost_servers(comparison: Comparison) -> Iterator[tuple[ServiceName, ServicePlan]]:
+    """Yield the next plan of each service that loses a cluster's last healthy server, and of its group.
+
+    `Comparison.planned` does not show this loss, because the planner reads only the agents' reports.
+    """
+    world, served = comparison.planned.after.world, comparison.planned.after.plan.services
+    for old, kept in _edited_servers(comparison):
+        before, after = (_down(comparison.world, old, spec, "", {}) for spec in (old.spec, kept))
+        if after - before and str(old.service) in served:
+            yield from _plans_without(world, old.service, after).items()
+
+
+def _edited_servers(comparison: Comparison) -> Iterator[tuple[Servers, ServersSpec]]:
+    """Yield each stored Servers resource that the change edits or deletes, with the servers that stay."""
     written = {document.key: document for document in comparison.documents}
     for key in (*written, *comparison.deletions):
         old, new = comparison.world.documents.get(key), written.get(key)
-        if isinstance(old, Servers) and not is_removable(old):
-            kept = new.spec if isinstance(new, Servers) and new.spec.port == old.spec.port else ServersSpec()
-            for loss in islice(_losses(comparison, old, kept), 1):
-                yield Hold(
-                    kind=HoldKind.OUTAGE,
-                    subject=str(old.service),
-                    message=f"{old.service}: this takes away {loss}",
-                    fix=_FIX,
-                    resources=(str(key),),
-                )
+        if isinstance(old, Servers):
+            keeps_port = isinstance(new, Servers) and new.spec.port == old.spec.port
+            yield old, new.spec if isinstance(new, Servers) and keeps_port else ServersSpec()
+
+
+def _down(
+    world: World, old: Servers, spec: ServersSpec, subset: str, labels: Mapping[str, str]
+) -> set[ClusterName]:
+    """Return the clusters that would have no healthy server in a subset, if `spec` replaced `old`."""
+    return {
+        cluster
+        for cluster, report in world.services.get(old.service, Map()).items()
+        if _keeps_no_healthy_server(
+            report,
+            subset,
+            _in_service(world, old.spec, cluster, labels),
+            _in_service(world, spec, cluster, labels),
+        )
+    }
 
 
 def _losses(comparison: Comparison, old: Servers, new: ServersSpec) -> Iterator[str]:
     world, service = comparison.world, old.service
-    reports = world.services.get(service, Map())
-
-    def down(spec: ServersSpec, subset: str, labels: Mapping[str, str]) -> set[ClusterName]:
-        return {
-            cluster
-            for cluster, report in reports.items()
-            if _keeps_no_healthy_server(
-                report,
-                subset,
-                _in_service(world, old.spec, cluster, labels),
-                _in_service(world, spec, cluster, labels),
-            )
-        }
-
+    reports, down = world.services.get(service, Map()), partial(_down, world, old)
     before, after = down(old.spec, "", {}), down(new, "", {})
     if after - before and _strands_clients(comparison.states[1], service, before, after):
         clusters = join_names(sorted(after - before))
@@ -132,17 +154,22 @@ def _strands_clients(
     """Return whether a source would lose its last healthy destination."""
     if service not in world.global_services():
         return False
+    served = _served_sources(world, service, down_after)
+    return not served or not served >= _served_sources(world, service, down_before)
+
+
+def _plans_without(
+    world: World, service: ServiceKey, down: AbstractSet[ClusterName]
+) -> Mapping[ServiceName, ServicePlan]:
+    """Plan a service and its failover group, as if the service had no healthy server in these clusters."""
     state = only_services(world, {service}).evolve(loads=Map())
-    served = _served_sources(state, service, down_after)
-    return not served or not served >= _served_sources(state, service, down_before)
+    reports = state.services.get(service, Map())
+    reports = reports.update({name: _without_healthy(reports[name]) for name in down if name in reports})
+    return compute_plan(state.evolve(services=state.services.set(service, reports)))[0].services
 
 
 def _served_sources(world: World, service: ServiceKey, down: AbstractSet[ClusterName]) -> set[Source]:
-    reports = world.services.get(service, Map())
-    reports = reports.update({name: _without_healthy(reports[name]) for name in down if name in reports})
-    plan = compute_plan(world.evolve(services=world.services.set(service, reports)))[0].services.get(
-        str(service)
-    )
+    plan = _plans_without(world, service, down).get(str(service))
     if plan is None:
         return set()
     healthy = {name for name, cluster in plan.clusters.items() if cluster.healthy}

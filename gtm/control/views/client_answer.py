@@ -27,6 +27,7 @@ from gtm.model.geography.site_orders import DEFAULT_CLIENTS
 from gtm.model.ids import ServiceKey
 from gtm.model.plan import RoutingPlan, Source, SourceKind
 from gtm.model.world import World
+from gtm.routing.simulation.certificates import ServiceInPlan, describe_failing_sites
 
 _ADDRESS_TYPES = (RRType.A, RRType.AAAA)
 _PLANNED_ZONE, _PLANNED_HOST = "invalid", "planned.invalid"
@@ -66,7 +67,9 @@ def client_answer(
         notes = [_PLANNED_NOTE.format(host=hosts[0])]
     else:
         answers, notes = [], ["The service has no hosts, so it has no DNS answer."]
-    notes += [str(because) for _, _, because in omissions(plan.services[str(key)])]
+    service = ServiceInPlan(world, str(key), plan.services[str(key)])
+    notes += [str(because) for _, _, because in omissions(service.plan)]
+    notes += [text for _, text in describe_failing_sites(service)]
     return ClientAnswer(
         address=str(client),
         source=str(source),

@@ -2,7 +2,6 @@
 """Finds the clients that an override would leave without a working cluster or address."""
 
 from collections.abc import Iterator
-from itertools import islice
 
 from gtm.model.geography.areas import abbreviate_areas
 from gtm.model.hold import Hold, HoldKind
@@ -10,12 +9,11 @@ from gtm.model.ids import ServiceKey
 from gtm.model.override import Override, is_address_or_host_name
 from gtm.model.plan import Route, RoutingPlan
 from gtm.model.reason import NO_HEALTHY_CLUSTER_REASONS
-from gtm.model.syntax.humanize import join_names
 from gtm.model.world import World
 from gtm.routing.answered_addresses import answered_families
 from gtm.routing.failing_checks import moves_to_failing_checks
 from gtm.routing.guards.override_effects import OverrideEffect, describe_forecast, matching_route
-from gtm.routing.simulation.certificates import moves_without_certificate
+from gtm.routing.simulation.certificates import ServiceInPlan, move_without_certificate
 from gtm.routing.single_active.commands import move_command
 
 
@@ -55,12 +53,12 @@ def _check_last_cluster(
 
 def _check_certificates(effect: OverrideEffect, service: str) -> list[str]:
     override, new = effect.override, effect.after.services[service]
-    old = effect.before.services.get(service, new)
-    return [
-        f"{service}: after the {override.action} of {override.cluster}, DNS would send clients of {host} to "
-        f"{join_names(sites)}, without a valid certificate"
-        for host, sites in islice(moves_without_certificate(effect.new_world, service, old, new), 1)
-    ]
+    before = ServiceInPlan(effect.old_world, service, effect.before.services.get(service, new))
+    after = ServiceInPlan(effect.new_world, service, new)
+    for host in new.hosts:
+        if move := move_without_certificate(before, after, host):
+            return [f"{service}: after the {override.action} of {override.cluster}, {move}"]
+    return []
 
 
 def _check_last_of_family(

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """What DNS answers and what operators see when a site lacks one host's certificate."""
 
+import dataclasses
 from collections import Counter
 from io import StringIO
 from ipaddress import ip_address
@@ -11,9 +12,12 @@ from msgspec.structs import replace
 from rich.console import Console
 
 from gtm.cli.commands.inspect.status import _print_certificates
+from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.control.diagnostics.rate_limits import rate_limit_problems
 from gtm.control.preview.answers import compare_answers
 from gtm.control.preview.plans import plan_change
+from gtm.control.safety.assessment import assess
+from gtm.control.safety.change import Change, Origin
 from gtm.control.views.client_answer import client_answer
 from gtm.dns.answer import answer
 from gtm.dns.answer_table.service_inputs import service_dns
@@ -31,11 +35,11 @@ from gtm.incidents.facts import LocalProcessHealth
 from gtm.incidents.host_certificates import certificate_rows
 from gtm.manager.planning.cycle import Cycle, affects_data_planes, next_cycle
 from gtm.model.certificate_report import CertificateReport, CertificateStatus, HostCertificateState
-from gtm.model.document import ClientMap, DnsPublicationSpec, DnsZone, DrillPlanSpec, GlobalService
+from gtm.model.document import ClientMap, DnsPublicationSpec, DnsZone, DrillPlanSpec, GlobalService, Servers
 from gtm.model.ledger import OutOfRotation, ServiceLedger
 from gtm.model.override import Action, Override
 from gtm.model.persistent_map import Map
-from gtm.model.report import ClusterProfile, Gateway, GatewayPorts
+from gtm.model.report import ClusterProfile, Gateway, GatewayPorts, ServersReport
 from gtm.model.vote import WitnessHeartbeat
 from gtm.model.world import World
 from gtm.recovery.plans.readiness.sites import forecast_loss
@@ -279,13 +283,13 @@ def test_an_expiry_that_passes_while_the_agent_is_silent_opens_an_incident():
     assert (incident.severity, incident.clusters) == ("critical", ("eu",))
 
 
-def loss_result(world):
+def loss_verdict(world):
     planned = replan(None, world)
     loss = apply_loss(world, planned, ["eu"], LossVerdict())
     outlook, _ = forecast_loss(
         forecast_baseline(world, planned.plan), world, loss, (), ["eu"], is_current=True
     )
-    return outlook.verdict.result
+    return outlook.verdict
 
 
 def is_drill_rejected(world):
@@ -309,7 +313,7 @@ def is_drill_rejected(world):
 )
 def test_whatif_and_drills_need_a_standby_with_the_certificate(states, result):
     world = fleet(**states)
-    assert loss_result(world) == result
+    assert loss_verdict(world).result == result
     assert is_drill_rejected(world) == (result == "failing")
 
 
@@ -357,5 +361,191 @@ def test_drains_whatif_and_drills_agree_on_a_plain_http_site_with_clients_of_its
     orders = {"eu": ["eu", standby], "us": ["us", "ap"]}
     world = with_client_localities(fleet(FAILOVER | {"orderByLocality": orders}, gateways=PLAIN, us=None))
     holds = list(override_holds(plan_override(world, drained(world, "eu").overrides["drain"])))
-    verdicts = bool(holds), loss_result(world) == "failing", is_drill_rejected(world)
+    verdicts = bool(holds), loss_verdict(world).result == "failing", is_drill_rejected(world)
     assert verdicts == (is_failing,) * 3
+
+
+REJECTED = replace(MISSING, error="the CA rejected the order")
+ONLY_EU = {
+    "failed orders": {"us": REJECTED, "ap": REJECTED},
+    "no acme": {"gateways": dict.fromkeys(("us", "ap"), PLAIN["us"]), "us": None, "ap": None},
+    "other names": {"us": OTHER_NAME, "ap": OTHER_NAME},
+}
+
+
+def servers(*sites, drained=()):
+    endpoints = [
+        {"cluster": site, "address": ADDRESSES[site], "port": 9000, "drained": site in drained}
+        for site in sites
+    ]
+    metadata = {"namespace": "shop", "name": "web"}
+    return Servers.model_validate({"metadata": metadata, "spec": {"endpoints": endpoints}})
+
+
+def with_servers(world):
+    resource = servers(*ADDRESSES)
+    reports = {site: replace(report(site, 1, 1), servers=ServersReport(digest="d")) for site in ADDRESSES}
+    return world.evolve(
+        documents=world.documents.set(resource.key, resource), services=Map({WEB: Map(reports)})
+    )
+
+
+def writing(*documents):
+    return Change(origin=Origin.APPLY, documents=documents)
+
+
+def routed(routing, hosts=(SHOP,)):
+    return fleet(routing, hosts).global_services()[WEB]
+
+
+def eu_in_state(state):
+    cluster = cluster_document("eu", "eu")
+    return cluster.model_copy(update={"spec": cluster.spec.model_copy(update={"state": state})})
+
+
+WITHOUT_EU = FAILOVER | {"policy": {"forbiddenClusters": ["eu"]}}
+CHANGES = {
+    "server remove": writing(servers("us", "ap")),
+    "server drain": writing(servers(*ADDRESSES, drained=["eu"])),
+    "forbidden": writing(routed(WITHOUT_EU)),
+    "leaving": writing(eu_in_state("leaving")),
+    "cluster deleted": Change(origin=Origin.DELETE, deletions=[cluster_document("eu", "eu").key]),
+}
+
+
+def certificate_holds(world, change):
+    holds = assess(world, change).holds
+    assert "unchecked" not in {hold.kind for hold in holds}
+    return [f"{hold.kind}: {hold.message}" for hold in holds if "certificate" in hold.message]
+
+
+HELD = f"outage: shop/web: DNS would send clients of {SHOP} to us, without a valid certificate"
+
+
+@pytest.mark.parametrize("states", ONLY_EU.values(), ids=ONLY_EU)
+@pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
+def test_every_change_that_takes_clients_from_the_only_certificate_is_held(change, states):
+    assert certificate_holds(with_servers(fleet(hosts=(SHOP,), **states)), change) == [HELD]
+
+
+@pytest.mark.parametrize(
+    "states",
+    [
+        {"us": REJECTED},
+        dict.fromkeys(ADDRESSES, MISSING),
+        dict.fromkeys(ADDRESSES, OTHER_NAME),
+        dict.fromkeys(ADDRESSES, EXPIRED),
+    ],
+    ids=["ap has it", "new host", "plain host", "failing already"],
+)
+@pytest.mark.parametrize("change", CHANGES.values(), ids=CHANGES)
+def test_a_change_that_breaks_no_https_client_is_not_held(change, states):
+    assert certificate_holds(with_servers(fleet(hosts=(SHOP,), **states)), change) == []
+
+
+def test_removing_a_standby_is_not_held():
+    world = with_servers(fleet(hosts=(SHOP,), **ONLY_EU["failed orders"]))
+    assert not assess(world, writing(servers("eu", "ap"))).holds
+
+
+def test_residency_that_keeps_clients_from_the_only_certificate_is_held():
+    world = with_client_localities(fleet(hosts=(SHOP,), **ONLY_EU["failed orders"]))
+    policy = {"residency": {"us": ["us"]}}
+    assert certificate_holds(world, writing(routed(FAILOVER | {"policy": policy}))) == [HELD]
+
+
+def test_a_first_share_for_a_plain_http_site_is_held():
+    world = fleet(hosts=(SHOP,), **ONLY_EU["no acme"])
+    weighted = routed({"strategy": "weighted", "weights": {"eu": 50, "us": 50}})
+    assert certificate_holds(world, writing(weighted)) == [HELD]
+
+
+def test_a_host_that_moves_to_a_service_at_a_site_without_its_certificate_is_held():
+    world = fleet(us=OTHER_NAME)
+
+    def other(*hosts):
+        service = routed(FAILOVER, hosts)
+        return service.model_copy(update={"metadata": service.metadata.model_copy(update={"name": "pay"})})
+
+    world = world.evolve(
+        documents=world.documents.set(other(NEW).key, other(NEW)),
+        services=world.services.set(other(NEW).service, Map({"us": report("us")})),
+    )
+    change = writing(routed(FAILOVER, (BLOG,)), other(NEW, SHOP))
+    assert certificate_holds(world, change) == [HELD.replace("shop/web", "shop/pay")]
+
+
+def without_service_in(world, site):
+    """The site's agent then reports no service, but keeps its certificate while that is fresh."""
+    return world.evolve(services=Map({WEB: world.services[WEB].delete(site)}))
+
+
+def test_a_waiting_change_stays_held_while_the_site_with_the_certificate_is_out():
+    world = fleet(hosts=(SHOP,), **ONLY_EU["failed orders"])
+    change = Change(origin=Origin.APPLY, documents=[routed(WITHOUT_EU)], earlier_holds=())
+    waiting = dataclasses.replace(change, earlier_holds=assess(world, change).stored_holds)
+    assert certificate_holds(without_service_in(world, "eu"), waiting) == [HELD]
+    assert certificate_holds(fleet(hosts=(SHOP,)), waiting) == []
+
+
+RECENT = replace(VALID, from_s=NOW_S - 3605)
+
+
+@pytest.mark.parametrize(
+    "states",
+    [
+        *({"eu": replace(RECENT, is_acme=False), **each} for each in ONLY_EU.values()),
+        {"us": MISSING, "ap": MISSING},
+        {"eu": replace(RECENT, is_redirected=True), "us": MISSING, "ap": MISSING},
+    ],
+)
+@pytest.mark.parametrize("take_out", [without_service_in, drained])
+def test_clients_that_lose_https_open_a_critical_incident_at_once(take_out, states):
+    world = take_out(fleet(hosts=(SHOP,), **states), "eu")
+    critical = [name for name, each in incidents(world).items() if each.severity == "critical"]
+    assert critical == ["host-certificate-missing/us"]
+    plan = compute_plan(world)[0]
+    assert ("us", True) in [(row.cluster, row.has_clients) for row in certificate_rows(world, plan, NOW_S)]
+    sentence = f"us has no certificate for {SHOP}, but DNS sends the host's clients there"
+    assert sentence in [line.text for line in explain_service(world, plan, WEB)]
+    assert sentence in client_answer(world, plan, WEB, CLIENT, None, None).notes
+
+
+@pytest.mark.parametrize("pending", [MISSING, replace(MISSING, is_acme=False, error="no such Secret")])
+@pytest.mark.parametrize("routing", [FAILOVER, WEIGHTED, WITHOUT_EU])
+@pytest.mark.parametrize("first", [None, *ADDRESSES])
+def test_certificates_that_arrive_seconds_apart_page_nobody(first, routing, pending):
+    states = {site: RECENT if site == first else pending for site in ADDRESSES}
+    assert incidents(fleet(routing, (SHOP,), **states)) == {}
+
+
+@pytest.mark.parametrize("routing", [WEIGHTED, {"strategy": "failover", "order": ["us", "eu", "ap"]}])
+def test_a_plain_http_site_with_its_own_clients_pages_nobody(routing):
+    assert incidents(fleet(routing, gateways=PLAIN, us=None)) == {}
+
+
+def doctor(world):
+    risks = find_risks(DoctorInput(world=world, now_s=NOW_S, heartbeat_s=1.0))
+    return [risk.message for risk in risks if SHOP in risk.message and "certificate" in risk.message]
+
+
+@pytest.mark.parametrize("states", ONLY_EU.values(), ids=ONLY_EU)
+def test_doctor_reports_a_standby_without_the_certificate(states):
+    expected = f"without eu, HTTPS clients would fail: us has no certificate for {SHOP}"
+    assert doctor(fleet(hosts=(SHOP,), **states)) == [expected]
+    assert doctor(fleet(hosts=(SHOP,), us=REJECTED)) == []
+
+
+@pytest.mark.parametrize(
+    ("state", "is_reported"),
+    [(REJECTED, True), (replace(MISSING, is_late=True), True), (MISSING, False), (UNNAMED, False)],
+)
+@pytest.mark.parametrize("ap_runs_it", [True, False])
+def test_a_host_without_any_certificate_is_a_caveat_and_a_risk(ap_runs_it, state, is_reported):
+    world = fleet(**dict.fromkeys(ADDRESSES, state))
+    world = world if ap_runs_it else without_service_in(world, "ap")
+    sentence = f"no site of shop/web has a certificate for {SHOP}, so its HTTPS clients fail already"
+    verdict = loss_verdict(world)
+    assert verdict.result == ("caveat" if is_reported else "capacity-unknown")
+    assert (verdict.summary == sentence) == is_reported
+    assert doctor(world) == ([sentence] if is_reported else [])
