@@ -19,5 +19,5 @@ def local_endpoints(
             labels=labels_of(evaluated.endpoint, default_region, cluster),
         )
         for evaluated in observed_service.evaluated_endpoints
-        if not evaluated.endpoint.backing_service
+        if evaluated.is_counted and not evaluated.endpoint.backing_service
     )

@@ -30,6 +30,7 @@ from gtm_agent.health._leader_check import (
     evaluate_leaders,
     leader_sockets,
 )
+from gtm_agent.health._new_servers import NewServers, new_server_alerts
 from gtm_agent.health._saved_addresses import SavedAddresses
 from gtm_agent.health.summary import EvaluatedEndpoint, evaluate_endpoints
 from gtm_agent.probes.prometheus import AgentPrometheusClient
@@ -82,6 +83,7 @@ class HealthObserver:
             resolver or Resolver(),
         )
         self._leaders = SavedAddresses(state_dir and state_dir / "leaders.json")
+        self._new_servers = NewServers(state_dir and state_dir / "passed-servers.json")
         self._single_active: frozenset[ServiceKey] | None = None
         self._decisions: Decisions = {}
         self._load_assignments: Mapping[str, Resource] = {}
@@ -107,8 +109,12 @@ class HealthObserver:
         return self._scheduler.overdue_certificates()
 
     def alerts(self) -> list[str]:
-        """Return alerts while Prometheus probes get no usable response, or host names do not resolve."""
-        return [*self._scheduler.alerts(), *self._resolver.alerts()]
+        """Return alerts for failing Prometheus probes, unresolved host names and failing new servers."""
+        alerts = [*self._scheduler.alerts(), *self._resolver.alerts()]
+        for key, observed in self._observed.items():
+            if observed.service.servers_report:
+                alerts += new_server_alerts(key, observed.evaluated_endpoints)
+        return alerts
 
     def set_assignment(self, assignment: XdsSnapshot) -> None:
         """Take the single-active services from an assignment. Call this before any gate can open."""
@@ -151,6 +157,7 @@ class HealthObserver:
         async with asyncio.TaskGroup() as group:
             group.create_task(self._resolver.run())
             group.create_task(self._leaders.run())
+            group.create_task(self._new_servers.run())
             await self._source.run(self._resolver.update)
 
     async def run_probes(self) -> None:
@@ -196,6 +203,7 @@ class HealthObserver:
         changed |= before.keys() - services.keys()
         self._update_probes(services)
         self._services = services
+        self._new_servers.keep_only(key for key, service in services.items() if service.servers_report)
         self._services_received.set()
         self._dirty_services |= changed
         if self._has_results:
@@ -242,7 +250,8 @@ class HealthObserver:
         if not (has_check and key in (self._single_active or ())):
             if self._single_active is not None:
                 self._forget_leaders(key)
-            return evaluate_endpoints(service, status)
+            results = evaluate_endpoints(service, status)
+            return None if results is None else self._new_servers.mark(service, results)
         evaluated = evaluate_leaders(service, status, self._leaders.get(str(key)))
         leaders = leader_sockets(evaluated)
         self._leaders.set(str(key), leaders)

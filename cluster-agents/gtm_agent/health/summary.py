@@ -66,6 +66,8 @@ class EvaluatedEndpoint:
     condition_reason: str = ""
     inconclusive_reason: str = ""
     failure_kind: FailureKind = FailureKind.OTHER
+    is_counted: bool = True
+    """False for a new server that fails. Reports list it as failing, but counts and gateways omit it."""
 
 
 def failed_endpoint(
@@ -256,9 +258,9 @@ def _count_by_locality(
     """Count endpoints by locality, in sorted order."""
     counts: dict[Locality, Counter[EndpointHealthState]] = {}
     for evaluated in evaluated_endpoints:
-        counts.setdefault(endpoint_locality(evaluated.endpoint, default_region), Counter())[
-            evaluated.condition
-        ] += 1
+        if evaluated.is_counted:
+            locality = endpoint_locality(evaluated.endpoint, default_region)
+            counts.setdefault(locality, Counter())[evaluated.condition] += 1
     return [
         LocalityHealth(
             locality=locality,

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Leader checks and host names, with real checks of servers on loopback."""
+"""Leader checks, host names and new servers, with real checks of servers on loopback."""
 
 import asyncio
 import socket
@@ -12,6 +12,7 @@ from prometheus_client import CollectorRegistry
 
 from gtm.model.ids import Position, ServiceKey
 from gtm.model.interception import EXCLUDE_INBOUND_PORTS, INJECTED_LABEL
+from gtm.model.report import Served, ServersReport
 from gtm.model.single_active import ActiveCluster
 from gtm.monitor.checks.resolver import Resolver
 from gtm.monitor.checks.settings import CheckSettings
@@ -19,10 +20,12 @@ from gtm.xds.resource import ENDPOINT, make_snapshot, resource_from_bytes
 from gtm.xds.resources.names import egress_cluster
 from gtm.xds.resources.single_active import ActiveDecision, serialise_decision
 from gtm_agent.health.observer import HealthObserver
+from gtm_agent.health.summary import summarize
+from gtm_agent.local_endpoints import local_endpoints
 from gtm_agent.probes.prometheus import AgentPrometheusClient
 from gtm_agent.settings import StaticServices
 from gtm_agent.sources.static_document import desired_services
-from tests.support.checked_servers import Site
+from tests.support.checked_servers import OK, Site
 from tests.support.waiting import until
 
 DB = ServiceKey("shop", "db")
@@ -229,3 +232,69 @@ async def test_a_restarted_agent_keeps_the_addresses_until_the_resolver_recovers
 def test_a_mistyped_address_is_rejected(address):
     with pytest.raises(ValueError, match="an IP address or a host name"):
         database(1, address=address)
+
+
+def registered(*sites):
+    service = database(*(site.port for site in sites), health_check=HTTP)
+    return replace(service, servers_report=ServersReport(digest="list"))
+
+
+def counts(observer):
+    """Return the numbers of healthy, counted and failing servers. Gateways must get the counted ones."""
+    observed = observer.observed_services[DB]
+    report = summarize(observed.service, observed.evaluated_endpoints, Served())
+    assert len(local_endpoints(observed, "eu", "eu")) == report.total
+    return report.healthy, report.total, len(report.failing)
+
+
+async def until_health(observer, *expected):
+    await until(lambda: DB in observer.observed_services and health(observer) == list(expected))
+
+
+async def test_a_server_counts_once_it_has_passed_also_after_a_restart(tmp_path):
+    saved = tmp_path / "passed-servers.json"
+    async with Site().running() as old, Site(REPLICA).running() as new:
+        async with observing(registered(old, new), tmp_path, single_active=()) as observer:
+            await until_health(observer, True, False)
+            assert counts(observer) == (1, 1, 1)
+            (alert,) = observer.alerts()
+            assert f"127.0.0.1:{new.port} of shop/db has not passed" in alert
+            await until(saved.exists)
+        async with observing(registered(old, new), tmp_path, single_active=()) as observer:
+            await until_health(observer, True, False)
+            assert counts(observer) == (1, 1, 1)
+            new.response = OK
+            await until_health(observer, True, True)
+            new.response = REPLICA
+            await until_health(observer, True, False)
+            assert (counts(observer), observer.alerts()) == ((1, 2, 1), [])
+            await until(lambda: f':{new.port}"' in saved.read_text())
+        async with observing(registered(old, new), tmp_path, single_active=()) as observer:
+            await until_health(observer, True, False)
+            assert counts(observer) == (1, 2, 1)
+
+
+async def test_a_new_server_does_not_hide_the_failure_of_the_others():
+    async with (
+        Site().running() as old,
+        Site(REPLICA).running() as new,
+        observing(registered(old, new), single_active=()) as observer,
+    ):
+        await until_health(observer, True, False)
+        old.response = REPLICA
+        await until_health(observer, False, False)
+        assert counts(observer) == (0, 1, 2)
+
+
+async def test_all_servers_count_if_none_has_passed():
+    async with Site(REPLICA).running() as new, observing(registered(new), single_active=()) as observer:
+        await until_health(observer, False)
+        assert counts(observer) == (0, 1, 1)
+
+
+async def test_the_endpoints_of_a_services_file_always_count():
+    async with Site().running() as old, Site(REPLICA).running() as new:
+        service = database(old.port, new.port, health_check=HTTP)
+        async with observing(service, single_active=()) as observer:
+            await until_health(observer, True, False)
+            assert counts(observer) == (1, 2, 1)

@@ -34,15 +34,16 @@ def observe(world: World, ref: ServerRef) -> tuple[ServerState, str] | None:
     for rejected in report.servers.rejected:
         if (rejected.address, rejected.port) == (ref.address, ref.port):
             return ServerState.IGNORED, rejected.reason
-    return _health(report, ref)
+    return _health(report, ref, checked_count=len(assigned.endpoints) - len(report.servers.rejected))
 
 
-def _health(report: ServiceReport, ref: ServerRef) -> tuple[ServerState, str]:
+def _health(report: ServiceReport, ref: ServerRef, *, checked_count: int) -> tuple[ServerState, str]:
+    """The report's total omits the failing servers that have never passed, so it cannot be used here."""
     for failing in report.failing:
         if (failing.address, failing.port) == (ref.address, ref.port):
             return ServerState.UNHEALTHY, failing.reason
     if report.doubt:
         return ServerState.UNKNOWN, f"the health check is inconclusive: {report.doubt}"
-    if (unhealthy := report.total - report.healthy) > len(report.failing):
+    if (unhealthy := checked_count - report.healthy) > len(report.failing):
         return ServerState.UNKNOWN, f"{unhealthy} servers are unhealthy, and the report names only some"
     return ServerState.HEALTHY, ""

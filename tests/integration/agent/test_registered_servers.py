@@ -60,10 +60,11 @@ async def drain_under_load_and_restart(directory):
     backends = [await Backend(f"s{number}").start(f"10.0.0.{number + 1}") for number in range(3)]
     s0, s1, s2 = (f"{each.address}:{each.port}" for each in backends)
     async with fleet(directory, {"registered_servers": True}) as (eu, node, server):
-        async with managers.running(node), eu.agent(), eu.envoy():
+        async with managers.running(node) as app, eu.agent(), eu.envoy():
             for socket in (s0, s1, s2):
                 assert "passes its health check" in await server("add", socket)
             assert "fails its health check (connect refused)" in await server("add", "10.0.0.9:1")
+            assert app.world.services[WEB]["eu"].total == 3
             await eu.answered_by("s0", "s1", "s2")
             await server("remove", "10.0.0.9:1")
 
