@@ -5,6 +5,8 @@ This works without etcd and without the CA. Saved certificates are offered from 
 a restart changes no listener.
 """
 
+import hashlib
+import os
 import time
 from base64 import b64encode
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -22,7 +24,7 @@ from gtm.settings.acme import AcmeSettings
 from gtm.xds.gateway.host_certificates import HostCertificate, HostKeyPair, covers, public_hosts
 from gtm.xds.resource import CLUSTER, LISTENER, ROUTE, XdsSnapshot
 from gtm_agent.acme.hosts import is_opted_out, served_hosts, zone_error, zone_of
-from gtm_agent.acme.schedule import Schedule
+from gtm_agent.acme.schedule import Schedule, without_backoff
 from gtm_agent.acme.storage import AcmeStorage, HostRecord
 from gtm_agent.certificates.key_pairs import LeafCertificate, parse_key_pair, read_leaf
 from gtm_agent.certificates.status import AcmeOrderState
@@ -50,6 +52,16 @@ def _is_fresh(leaf: LeafCertificate | None, host: str) -> bool:
     return leaf is not None and _is_valid(leaf, host, leaf.dates.warning_s)
 
 
+def _digest_of(ca_file: Path | None) -> str:
+    """Identify the file's path and content. An order reports an unreadable file."""
+    if ca_file is None:
+        return ""
+    digest = hashlib.sha256(os.fsencode(ca_file))
+    with suppress(OSError):
+        digest.update(ca_file.read_bytes())
+    return digest.hexdigest()
+
+
 class AcmeCertificates:
     """Call `refresh` after each new assignment, and regularly."""
 
@@ -67,6 +79,7 @@ class AcmeCertificates:
         self._merger = merger
         self._on_orders = on_orders
         self.records: dict[str, HostRecord] = {}
+        self._ca_file_digest = _digest_of(settings.ca_file)
         self._key_pairs: dict[str, HostKeyPair] = {}
         self._leaves: dict[str, LeafCertificate | None] = {}
         self._resources: object = None
@@ -96,7 +109,11 @@ class AcmeCertificates:
             self.set_record(replace(record, chain="", key="", schedule=replace(record.schedule, issued=None)))
 
     def record_of(self, host: str) -> HostRecord:
-        return self.records.get(host) or HostRecord(host=host, directory_url=self.settings.directory_url)
+        """Return the host's record. If `ca_file` has changed since its last order, it has no backoff."""
+        record = self.records.get(host) or HostRecord(host=host, directory_url=self.settings.directory_url)
+        if record.ca_file_digest == self._ca_file_digest:
+            return record
+        return replace(record, ca_file_digest=self._ca_file_digest, schedule=without_backoff(record.schedule))
 
     def set_record(self, record: HostRecord) -> None:
         """Raises ConfigError, and changes nothing, if the record has an unusable certificate."""
@@ -124,6 +141,7 @@ class AcmeCertificates:
         if self._merger.assignment is None:
             return
         self._read_hosts(self._merger.assignment)
+        self._ca_file_digest = _digest_of(self.settings.ca_file)
         files = self._file_certificates()
         # The replacement of an overdue file is ordered early, so that it is ready when the file expires.
         needed = [

@@ -5,7 +5,8 @@ A `Schedule` is saved after each change, and all its times are Unix times, so a 
 
 Invariants:
 
-- The CA gets no request for a host before the backoff and the CA's `Retry-After` have passed.
+- The CA gets no request for a host before the backoff and the CA's `Retry-After` have passed. A change of
+  `ca_file` ends only the backoff.
 - No failure removes the certificate.
 - Whatever window the CA suggests, the renewal starts within 70% of the lifetime. A CA that is then down for a
   quarter of the lifetime is tried again before the certificate expires.
@@ -64,6 +65,8 @@ class Schedule(msgspec.Struct, frozen=True, kw_only=True):
     """The orders that were started since the last success."""
     attempted_s: UnixTime = 0.0
     retry_s: UnixTime = 0.0
+    ca_retry_s: UnixTime = 0.0
+    """The end of the wait that the CA's last `Retry-After` asked for, or 0."""
     error: str = ""
 
 
@@ -96,8 +99,14 @@ def order_started(schedule: Schedule, now_s: UnixTime) -> Schedule:
 
 
 def order_failed(schedule: Schedule, now_s: UnixTime, error: str, retry_after_s: float = 0.0) -> Schedule:
-    wait_s = max(_backoff_s(schedule), min(retry_after_s, MAX_RETRY_AFTER_S))
-    return replace(schedule, attempted_s=now_s, retry_s=now_s + wait_s, error=error)
+    ca_retry_s = now_s + min(retry_after_s, MAX_RETRY_AFTER_S) if retry_after_s else 0.0
+    retry_s = max(now_s + _backoff_s(schedule), ca_retry_s)
+    return replace(schedule, attempted_s=now_s, retry_s=retry_s, ca_retry_s=ca_retry_s, error=error)
+
+
+def without_backoff(schedule: Schedule) -> Schedule:
+    """Forget the failed attempts, because their cause may be fixed. The CA's own wait stays in effect."""
+    return replace(schedule, attempts=0, retry_s=schedule.ca_retry_s)
 
 
 def order_postponed(schedule: Schedule, now_s: UnixTime, error: str) -> Schedule:

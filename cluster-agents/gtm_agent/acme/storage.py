@@ -27,6 +27,8 @@ class HostRecord(msgspec.Struct, frozen=True, kw_only=True):
     host: str
     directory_url: str
     """The CA that `schedule` and `order_url` refer to."""
+    ca_file_digest: str = ""
+    """Identifies the `ca_file` that `schedule` refers to."""
     schedule: Schedule = Schedule()
     chain: str = ""
     key: str = ""

@@ -5,12 +5,13 @@ import time
 from base64 import b64decode
 
 import pytest
+from msgspec.structs import replace
 from prometheus_client import CollectorRegistry
 from pydantic import ValidationError
 
 from gtm.settings.acme import AcmeSettings
 from gtm_agent.acme.certificates import AcmeCertificates
-from gtm_agent.acme.schedule import Schedule
+from gtm_agent.acme.schedule import Schedule, Step, next_step, order_failed, order_started
 from gtm_agent.acme.storage import AcmeStorage, HostRecord
 from gtm_agent.gateways.assignment_cache import AssignmentCache
 from gtm_agent.gateways.config_merger import ConfigMerger
@@ -129,3 +130,31 @@ def test_saved_certificates_reach_the_merger_before_the_event_loop_runs(tmp_path
     merger = ConfigMerger([], {}, None, AssignmentCache(tmp_path), CollectorRegistry())
     AcmeCertificates(SETTINGS, gateways, tmp_path, merger, lambda _: None)
     assert [each.hostname for each in merger.host_certificates()] == [HOST]
+
+
+@pytest.mark.parametrize("retry_after_s", [0, 600])
+@pytest.mark.parametrize("change", ["nothing", "path", "content", "removal"])
+def test_a_change_of_the_ca_file_ends_the_backoff_but_not_the_cas_wait(tmp_path, change, retry_after_s):
+    def start(ca_file):
+        return AcmeSite(tmp_path, AcmeSettings(**ACME, ca_file=ca_file)).certificates
+
+    def step(after_s):
+        return next_step(certificates.record_of(HOST).schedule, now_s + after_s)
+
+    now_s, ca_file, other_file = time.time(), tmp_path / "ca.pem", tmp_path / "other.pem"
+    for path in (ca_file, other_file):
+        path.write_text("wrong")
+    certificates = start(ca_file)
+    failed = order_failed(Schedule(attempts=10), now_s, "unknown CA", retry_after_s)
+    certificates.storage.save(replace(certificates.record_of(HOST), schedule=failed))
+
+    certificates = start({"path": other_file, "removal": None}.get(change, ca_file))
+    if change == "content":
+        ca_file.write_text("right")
+        certificates.refresh()
+    assert step(retry_after_s + 1) is (None if change == "nothing" else Step.ORDER)
+    assert not retry_after_s or step(retry_after_s - 1) is None
+
+    record = certificates.record_of(HOST)
+    certificates.set_record(replace(record, schedule=order_started(record.schedule, now_s + 601)))
+    assert step(602) is None, "one change allows one attempt"
