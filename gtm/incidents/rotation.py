@@ -24,7 +24,8 @@ from gtm.incidents.wording import (
     failback_command,
     foreign_text,
 )
-from gtm.model.document import GlobalService, GlobalServiceSpec
+from gtm.model.document import GlobalService, GlobalServiceSpec, Servers
+from gtm.model.document.servers import servers_key
 from gtm.model.ids import ServiceKey, Side
 from gtm.model.impairment import ImpairmentState
 from gtm.model.incident import Activity, Incident, IncidentSeverity
@@ -68,6 +69,8 @@ class _OutOfRotationState:
     is_standby: bool = False
     has_no_endpoints: bool = False
     has_unreached_address: bool = False
+    drained_server: str = ""
+    """One of the cluster's registered servers, if all of them are drained."""
 
 
 def rotation_incidents(
@@ -121,6 +124,8 @@ def rotation_incidents(
             ):
                 state = _ramp_up_state(world.clock, spec, ledger, ledger_entry_keys)
             state = state or _partial_rotation_state(world, name, spec, service, ledger, cluster)
+            state = state and _with_recovering_standby(state, spec, service, cluster)
+            state = state and _with_drained_servers(state, world, key, cluster)
             state = state and _with_target_failure(state, world, key, cluster)
             state = _with_ingress_failures(state, failed_ingress_votes(world, key, cluster))
             if state is None or (state.incident_kind == "listener-out" and plan.clusters[cluster].sides_out):
@@ -131,6 +136,28 @@ def rotation_incidents(
         incident = _incident(split, kind, cluster, state_by_service)
         is_healthy = kind in ("awaiting-failback", "recovering")
         yield _with_overload(world, services, incident) if is_healthy else incident
+
+
+def _with_recovering_standby(
+    state: _OutOfRotationState, spec: GlobalServiceSpec, service: ServicePlan, cluster: str
+) -> _OutOfRotationState:
+    if state.incident_kind != "recovering":
+        return state
+    return dataclasses.replace(state, is_standby=_is_standby(spec, service, cluster))
+
+
+def _with_drained_servers(
+    state: _OutOfRotationState, world: World, key: ServiceKey, cluster: str
+) -> _OutOfRotationState:
+    """An agent does not get drained servers, so its report only says that there are no endpoints."""
+    servers = world.documents.get(servers_key(key)) if state.has_no_endpoints else None
+    report = world.services[key].get(cluster) if key in world.services else None
+    if not isinstance(servers, Servers) or report is None or not report.servers or report.servers.ignored:
+        return state
+    own = [server for server in servers.spec.endpoints if server.cluster == cluster]
+    if not own or not all(server.drained for server in own):
+        return state
+    return dataclasses.replace(state, explanation="its servers are drained", drained_server=own[0].socket)
 
 
 def _with_target_failure(
@@ -435,6 +462,17 @@ def _describe_states(state_by_service: Mapping[str, _OutOfRotationState]) -> str
     return "; ".join(parts)
 
 
+def _repair_advice(cluster: str, state_by_service: Mapping[str, _OutOfRotationState]) -> str:
+    steps = []
+    if failing := [name for name, state in state_by_service.items() if not state.drained_server]:
+        steps.append(f"Repair {cluster}. `gtm explain {min(failing)}` shows the failing checks.")
+    if drained := state_by_service.keys() - failing:
+        name = min(drained)
+        command = f"gtm server add {name} {state_by_service[name].drained_server} --cluster {cluster}"
+        steps.append(f"To return a drained server, run `{command} --undrain`.")
+    return " ".join(steps)
+
+
 def _incident(
     split: FleetTrafficSplits,
     incident_kind: str,
@@ -445,7 +483,7 @@ def _incident(
     names, first = abbreviate_names(services), services[0]
     detail = _describe_states(state_by_service)
     reaction = describe_failover(split, services, cluster)
-    next_step = f"Repair {cluster}. `gtm explain {first}` shows the failing checks."
+    next_step = _repair_advice(cluster, state_by_service)
     summary = f"{cluster} is out of rotation for {names}: {detail}"
     effect = f"{cluster} gets none of that traffic."
     is_standby = all(absence.is_standby for absence in state_by_service.values())
@@ -466,9 +504,12 @@ def _incident(
     elif incident_kind == "recovering":
         summary = f"{cluster} has recovered for {names}, and is {detail}"
         effect = "No other cluster gets that traffic."
-        if any(split.shares(name).keys() - {cluster} for name in services):
-            effect = "Some or all of its traffic is still served elsewhere."
         next_step = f"Wait. `gtm explain {first}` shows when the traffic returns."
+        if is_standby:
+            effect = f"{cluster} is a standby, and a preferred cluster serves that traffic."
+            next_step = f"Wait. `gtm explain {first}` shows when the recovery ends."
+        elif any(split.shares(name).keys() - {cluster} for name in services):
+            effect = "Some or all of its traffic is still served elsewhere."
     elif incident_kind == "address-failing":
         summary = f"{names}: failing health checks in {cluster}: {detail}"
         effect = f"{cluster} stays in rotation with its other addresses."

@@ -4,8 +4,9 @@
 import pytest
 from msgspec.structs import replace
 
-from gtm.model.document import Routing
+from gtm.model.document import Routing, Servers
 from gtm.model.persistent_map import Map
+from gtm.model.report import ServersReport
 from gtm.routing.simulation.scenarios import settle_and_plan
 from tests.support.fleet_records import WEB, report
 from tests.unit.incidents.test_compute import settled
@@ -39,3 +40,33 @@ def test_a_ramp_without_another_cluster_does_not_claim_that_traffic_is_elsewhere
     assert "elsewhere" in settled(world)[0].effect
     (incident,) = settled(world.evolve(services=Map({WEB: world.services[WEB].delete("us")})))
     assert "elsewhere" not in incident.effect
+
+
+def test_a_recovering_standby_has_no_traffic_that_is_served_elsewhere():
+    world = worlds.world(Routing(strategy="failover", order=("eu", "us", "ap")))
+    (standby,) = settled(restarted(world, "us"))
+    assert standby.kind == "recovering"
+    assert standby.effect == "us is a standby, and a preferred cluster serves that traffic."
+    assert "elsewhere" in settled(restarted(world, "eu"))[0].effect
+
+
+@pytest.mark.parametrize(("drained", "ignored"), [(True, ""), (True, "the file wins"), (False, "")])
+def test_a_cluster_whose_servers_are_drained_needs_no_repair(drained, ignored):
+    endpoints = [
+        {"cluster": "eu", "address": "192.0.2.10", "port": 9000},
+        {"cluster": "us", "address": "192.0.2.20", "port": 9000, "drained": drained},
+    ]
+    servers = Servers(metadata={"namespace": WEB.namespace, "name": WEB.name}, spec={"endpoints": endpoints})
+    world = worlds.world(Routing(strategy="failover", order=("eu", "us", "ap")))
+    empty = replace(report("us", 0, 0), servers=ServersReport(digest="list", ignored=ignored))
+    world = world.evolve(
+        documents=world.documents.set(servers.key, servers),
+        services=Map({WEB: world.services[WEB].set("us", empty)}),
+    )
+    (incident,) = settled(settle_and_plan(None, world)[0])
+    if drained and not ignored:
+        command = f"gtm server add {WEB} 192.0.2.20:9000 --cluster us --undrain"
+        assert incident.summary.endswith(": its servers are drained")
+        assert incident.next_step == f"To return a drained server, run `{command}`."
+    else:
+        assert incident.summary.endswith(": it lists no endpoints")
