@@ -182,12 +182,18 @@ def _section_file_errors(section: BaseModel, section_path: str) -> list[str]:
 
 
 def _file_errors(setting_path: str, path: Path, *, is_secret: bool) -> list[str]:
+    denied = (
+        f"{setting_path}: {path}: Permission denied (let the process's user read the file and enter its "
+        "directories; with `gtm site`, put it under /etc/gtm, readable by the user gtm)"
+    )
     try:
         path.stat()
+    except PermissionError:
+        return [denied]
     except OSError as error:
         return [f"{setting_path}: {path}: {error.strerror} (create the file or fix the path)"]
     if not os.access(path, os.R_OK):
-        return [f"{setting_path}: {path}: can't be read by this user (change its owner or mode)"]
+        return [denied]
     if not is_secret:
         return []
     try:

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Loading settings: merging of sources, error messages, and keeping secrets out of the result."""
 
+import os
 from pathlib import Path
 
 import pytest
@@ -8,6 +9,7 @@ from pydantic import BaseModel
 
 from gtm.manager.settings import ManagerSettings
 from gtm.model.errors import ConfigError
+from gtm.settings.acme import AcmeSettings
 from gtm.settings.load import SettingOrigin, check_files, load_settings, load_with_origins
 from gtm_agent.settings import AgentSettings, StaticServices
 
@@ -262,6 +264,22 @@ def test_files_behind_the_settings_can_be_checked(tmp_path: Path) -> None:
     assert "etcd.tls.certificate" in absent
     assert "No such file" in absent
     assert "mode 0644 is too permissive" in too_open
+
+
+def test_a_file_in_a_closed_directory_needs_permission_and_not_another_path(tmp_path: Path) -> None:
+    closed, user = tmp_path / "closed", os.geteuid()
+    closed.mkdir()
+    (closed / "ca.pem").write_text("x")
+    settings = AcmeSettings(directory="letsencrypt", accept_terms=True, ca_file=closed / "ca.pem")
+    closed.chmod(0)
+    os.seteuid(user or 65534)  # Root can enter any directory.
+    try:
+        (error,) = check_files(settings)
+    finally:
+        os.seteuid(user)
+        closed.chmod(0o700)
+    assert "Permission denied (let the process's user read the file" in error
+    assert "/etc/gtm" in error
 
 
 def test_loaded_settings_never_contain_the_password_from_a_password_file(tmp_path: Path) -> None:
