@@ -151,7 +151,7 @@ function health({ reports, plan, standing, targets = [] }, status) {
     return [name, isSilent(cluster) ? [tag("idle", endpoints), " ", ageNote(cluster)] : tag(tone, endpoints),
       cluster.liveness === "LOST" ? "none" : `${clusterPlan.public_gateways.length} public, ${clusterPlan.ingress_gateways.length} ingress`,
       facts.length ? flapping(facts) : "none recently",
-      checks.length ? few(checks, "failures", "") : clusterPlan.healthy < clusterPlan.total && failing.length ? failing.slice(0, 3).map((endpoint) => h("div", { class: "small" }, `${endpoint.address}:${endpoint.port} ${endpoint.reason}`)) : "none"];
+      checks.length ? few(checks, "failures", "") : failing.length ? failing.slice(0, 3).map((endpoint) => h("div", { class: "small" }, `${endpoint.address}:${endpoint.port} ${endpoint.reason}`)) : "none"];
   }));
 }
 
