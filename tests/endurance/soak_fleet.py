@@ -86,7 +86,12 @@ def service(number):
     return {
         "apiVersion": GlobalService.model_fields["api_version"].default,
         "kind": "GlobalService",
-        "metadata": {"namespace": key.namespace, "name": key.name, "labels": {"release": f"{number:06d}"}},
+        "metadata": {
+            "namespace": key.namespace,
+            "name": key.name,
+            "labels": {"release": f"{number:06d}"},
+            "annotations": {"gtm.internal/removable": "true"},
+        },
         "spec": {
             "hosts": [f"{key.name}-{number // (10 * len(SERVICES)):04d}.example.org"],
             "ports": [{"name": "http", "port": 80, "protocol": "HTTP"}],
