@@ -150,7 +150,7 @@ def _has_https_worked(world: World, row: CertificateRow, now_s: float | None) ->
     A new host's certificates arrive seconds apart, and residency or a drain can keep DNS from following the
     first. A recent certificate therefore does not count while the row's is on its way.
     """
-    states, own = reported_states(world, row.host).values(), row.certificate
+    states, own = reported_states(world, row.service, row.host).values(), row.certificate
     if any(state.is_redirected for state in states):
         return True
     starts_s = [state.from_s for state in states if state.until_s]

@@ -52,6 +52,8 @@ class HostCertificateState(msgspec.Struct, frozen=True, kw_only=True, omit_defau
     """When the agent orders again after an error, or 0."""
     is_redirected: bool = False
     """Whether the site redirects the host's plain HTTP requests to HTTPS."""
+    is_by_wildcard: bool = False
+    """Whether the certificate covers the host only by a wildcard."""
 
     @property
     def is_lacking(self) -> bool:

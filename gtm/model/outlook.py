@@ -113,7 +113,7 @@ class Outlook(Comparison, frozen=True, kw_only=True):
     missing_certificates: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
     """Up to 20 missing or expired certificates that clients would need. Absent if there are none."""
     late_certificates: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The same for certificates whose renewal is overdue."""
+    """The same for certificates whose renewal is overdue, and for hosts whose orders fail at every site."""
     recoveries: tuple[NeededRecovery, ...] | msgspec.UnsetType = msgspec.UNSET
     """The recovery plans to run. `outcomes` and `unserved` omit the services of those that are ready."""
     bound: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
@@ -142,7 +142,7 @@ class Loss(msgspec.Struct, frozen=True, kw_only=True):
     missing_certificates: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
     """Up to 20 missing or expired certificates that clients would need. Absent if there are none."""
     late_certificates: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET
-    """The same for certificates whose renewal is overdue."""
+    """The same for certificates whose renewal is overdue, and for hosts whose orders fail at every site."""
     recoveries: tuple[NeededRecovery, ...] | msgspec.UnsetType = msgspec.UNSET
     """The recovery plans to run. `outcomes` and `unserved` omit the services of those that are ready."""
     bound: tuple[Sentence, ...] | msgspec.UnsetType = msgspec.UNSET

@@ -187,12 +187,16 @@ class CertificateStatusTracker:
             if each.namespace in ("", host.owner) and matches(each.hostname or "*", host.name)
         ]
         own = _leaf_of(host.key_pair.chain) if host.key_pair else None
-        status, dates = min(
+        status, leaf = min(
             (self._status(host.name, own, each, is_expected=bool(order or references)) for each in listeners),
-            key=lambda found: (_WORST_FIRST.index(found[0]), found[1].until_s if found[1] else 0),
+            key=lambda found: (_WORST_FIRST.index(found[0]), found[1].dates.until_s if found[1] else 0),
         )
+        dates = leaf.dates if leaf else None
         from_s, until_s = (dates.from_s, dates.until_s) if dates else (0.0, 0.0)
-        state = HostCertificateState(status=status, from_s=from_s, until_s=until_s)
+        is_by_wildcard = leaf is not None and host.name not in leaf.dns_names
+        state = HostCertificateState(
+            status=status, from_s=from_s, until_s=until_s, is_by_wildcard=is_by_wildcard
+        )
         if order:
             state = replace(state, is_acme=True, error=order.error, next_attempt_s=order.next_attempt_s)
         elif state.is_lacking:
@@ -204,14 +208,14 @@ class CertificateStatusTracker:
 
     def _status(
         self, host: str, own: LeafCertificate | None, listener: _Listener, *, is_expected: bool
-    ) -> tuple[CertificateStatus, CertificateDates | None]:
+    ) -> tuple[CertificateStatus, LeafCertificate | None]:
         if own is None and listener.is_external:
             return CertificateStatus.EXTERNAL, None
         leaf = own or listener.default
         if leaf is None or not covers(leaf.dns_names, host):
             return CertificateStatus.MISSING if is_expected else CertificateStatus.NOT_CONFIGURED, None
         has_expired = self._has_passed(leaf.dates.until_s)
-        return CertificateStatus.EXPIRED if has_expired else CertificateStatus.VALID, leaf.dates
+        return CertificateStatus.EXPIRED if has_expired else CertificateStatus.VALID, leaf
 
     def _with_lateness(
         self,

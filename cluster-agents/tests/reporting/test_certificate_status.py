@@ -170,3 +170,9 @@ def test_the_stored_report_stays_until_the_certificates_have_been_read(assignmen
     assert site.state(SHOP).status == "valid"
     site.certificates = ()
     assert site.state(SHOP).status == "not-configured"
+
+
+def test_the_report_says_which_hosts_only_a_wildcard_covers(assignment):
+    site = Site(assignment, defaults=(key_pair(SHOP, "*.example.com"),))
+    site.tracker.refresh()
+    assert [site.tracker.report.hosts[host].is_by_wildcard for host in (SHOP, BANK)] == [False, True]

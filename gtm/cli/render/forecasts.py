@@ -103,7 +103,7 @@ def problems_of(forecast: Outlook | Loss) -> list[tuple[str, str]]:
     problems += [("needs recovery", plan.summary) for plan in forecast.recoveries or ()]
     problems += traffic_problems_of(forecast, forecast.impact)
     problems += [("no certificate", description) for description in forecast.missing_certificates or ()]
-    problems += [("late renewal", description) for description in forecast.late_certificates or ()]
+    problems += [("late certificate", description) for description in forecast.late_certificates or ()]
     return problems + [("bound", description) for description in forecast.bound or ()]
 
 

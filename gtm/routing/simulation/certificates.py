@@ -120,10 +120,19 @@ def missing_at_standby(world: World, services: Iterable[ServiceName], standby: C
     return missing[:_MAX_SENTENCES]
 
 
-def reported_states(world: World, host: DnsName) -> dict[ClusterName, HostCertificateState]:
-    """Return a host's state at every site. A site keeps its certificate after the service has left it."""
-    reports = sorted(world.certificates.items())
-    return {site: report.hosts[host] for site, report in reports if host in report.hosts}
+def reported_states(
+    world: World, service: ServiceName, host: DnsName
+) -> dict[ClusterName, HostCertificateState]:
+    """Return a host's state at every site. A site keeps its certificate after the service has left it.
+
+    A wildcard at a site that does not run the service is left out, because it may be meant for other hosts.
+    """
+    own_sites = world.services.get(ServiceKey.parse(service), ()) if service else ()
+    return {
+        site: state
+        for site, report in sorted(world.certificates.items())
+        if (state := report.hosts.get(host)) and (site in own_sites or not state.is_by_wildcard)
+    }
 
 
 def answered_without_certificate(
@@ -155,7 +164,7 @@ def _needs_https_everywhere(service: ServiceInPlan, host: DnsName) -> bool:
 
     Such a site may keep its own clients while the service's sites with the certificate are in rotation.
     """
-    states = reported_states(service.world, host)
+    states = reported_states(service.world, service.name, host)
     if any(state.is_redirected for state in states.values()):
         return True
     certified = {site for site, state in states.items() if state.until_s}

@@ -524,6 +524,13 @@ def test_a_plain_http_site_with_its_own_clients_pages_nobody(routing):
     assert incidents(fleet(routing, gateways=PLAIN, us=None)) == {}
 
 
+@pytest.mark.parametrize("states", [{"gateways": PLAIN, "us": None}, {"us": MISSING, "ap": MISSING}])
+def test_a_wildcard_at_a_site_that_does_not_run_the_service_pages_nobody(states):
+    world = fleet(hosts=(SHOP,), eu=replace(VALID, is_acme=False, is_by_wildcard=True), **states)
+    assert incidents(without_service_in(world, "eu")) == {}
+    assert incidents(drained(world, "eu"))["host-certificate-missing/us"].severity == "critical"
+
+
 def doctor(world):
     risks = find_risks(DoctorInput(world=world, now_s=NOW_S, heartbeat_s=1.0))
     return [risk.message for risk in risks if SHOP in risk.message and "certificate" in risk.message]
