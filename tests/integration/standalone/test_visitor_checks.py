@@ -101,14 +101,20 @@ async def test_https_that_has_never_responded_keeps_its_clients_and_opens_an_inc
 async def test_an_expired_client_certificate_is_an_incident_and_a_dead_primary_still_leaves(up, tmp_path):
     certificate = Ca(tmp_path).issue("gtm.test", days=-1).name
     tls = f"{{insecureSkipVerify: true, certFile: {certificate}, keyFile: {certificate}}}"
-    up.file.write_text(zone() + SERVICE % f"protocol: HTTPS, tls: {tls}")
+    up.file.write_text(zone() + SERVICE % f"protocol: HTTPS, fall: 10, tls: {tls}")
     async with site(tmp_path, NYC), up.running("--secrets-dir", str(tmp_path)):
         await up.until_answer(HOST, NYC)
         found = await incident(up, "client-certificate-expiring")
         assert (found["severity"], certificate in found["summary"]) == ("critical", True)
+        await until_answered(lambda: _has_confirmed_failure(up), 60)
         async with site(tmp_path, FRA):
             await until_answered(lambda: _has_two_check_errors(up), 60)
             assert await up.answer(HOST) == [NYC], "a return needs a pass"
+
+
+async def _has_confirmed_failure(up):
+    """Until `fall` checks have failed, a new address is undecided, and a connection brings it back."""
+    return "out of rotation for" in await output(up, "explain", "shop/web", "-o", "json")
 
 
 async def _has_two_check_errors(up):
