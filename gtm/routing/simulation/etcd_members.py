@@ -35,6 +35,11 @@ class EtcdAfterLoss:
             return None if self.problem[0] is Readiness.UNKNOWN else False
         return not self.takeover_member
 
+    @property
+    def doubt(self) -> str:
+        """Why `keeps_quorum` is unknown, or "" if it is known."""
+        return self.problem[1] if self.problem and self.keeps_quorum is None else ""
+
 
 def etcd_without_sites(
     world: World, members: EtcdMembers, lost_sites: Collection[str], site_by_cluster: Mapping[str, str]

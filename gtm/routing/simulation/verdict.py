@@ -50,14 +50,15 @@ def assess_forecast(
     rejections: Sequence[str] = (),
     action: str = "change",
     loses_quorum: bool = False,
+    etcd_doubt: str = "",
     control_plane_losses: Sequence[str] = (),
 ) -> Assessment:
     """Return the verdict on a forecast that starts from `plan`.
 
     `world` has the demand that the forecast assumes, and `is_current` says whether it follows etcd. `lost`
     names the clusters whose loss is simulated. `rejections` are the safety checks that `action` fails.
-    `loses_quorum` says whether etcd would lose its quorum, and `control_plane_losses` describe the parts of
-    gtm that no site would have left.
+    `loses_quorum` says whether etcd would lose its quorum, and `etcd_doubt` why that is unknown.
+    `control_plane_losses` describe the parts of gtm that no site would have left.
     """
     over_limit = {load.cluster for load in forecast.loads if load.after > load.limit * LIMIT_TOLERANCE}
     over_limit |= _over_shared_limits(forecast, world, plan, lost)
@@ -87,6 +88,8 @@ def assess_forecast(
         capacity, text = _capacity(forecast, plan)
         if loses_quorum:
             yield ForecastResult.CAVEAT, f"etcd would lose its quorum, but {text}"
+        if etcd_doubt:
+            yield ForecastResult.CAVEAT, f"{text}, but etcd might not survive: {etcd_doubt}"
         yield capacity, text
 
     result, cause = next(findings())

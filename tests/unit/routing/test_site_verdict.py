@@ -9,11 +9,12 @@ from msgspec.structs import replace
 from gtm.control.diagnostics.doctor import DoctorInput, find_risks
 from gtm.model.ids import ServiceKey
 from gtm.model.outage import MemberHealth
-from gtm.recovery.plans.readiness.sites import recovery_status
+from gtm.recovery.plans.readiness.sites import forecast_loss, recovery_status
 from gtm.routing.compute import replan
 from gtm.routing.local_plan import plan_with_local_results
 from gtm.routing.simulation import site_loss
 from gtm.routing.simulation.etcd_members import EtcdMembers
+from gtm.routing.simulation.impact import forecast_baseline
 from gtm.routing.simulation.loss_verdict import Cause
 from gtm.routing.simulation.losses import after_loss
 from gtm.routing.simulation.site_loss import assess_loss
@@ -68,6 +69,26 @@ def test_all_three_commands_show_the_same_gap():
     assert whatif.endswith(reason)
     assert (site.reasons, site.commands) == ((whatif,), ("gtm takeover nyc",))
     assert [risk.kind for risk in risks if risk.message.endswith(f"shop/web: {reason}")] == ["targets"]
+
+
+@pytest.mark.parametrize(
+    ("etcd", "result", "summary"),
+    [
+        (members("fra", "nyc", "ams"), "capacity-unknown", "all services stay available"),
+        (members("fra", "nyc"), "caveat", "etcd would lose its quorum"),
+        (members("fra"), "failing", "no other site has a current etcd member"),
+        (members("etcd-0", "etcd-1", "etcd-2"), "caveat", "the site of etcd member etcd-0 is unknown"),
+        (EtcdMembers(probed=members("fra").probed, listed=["fra", "nyc"]), "caveat", "member nyc is unknown"),
+        (EtcdMembers(probed=[], listed=None), "caveat", "the state of etcd's members is unknown"),
+    ],
+)
+def test_whatif_is_plainly_ok_only_if_etcd_is_known_to_keep_its_quorum(etcd, result, summary):
+    world = checked(service())
+    planned = replan(None, world)
+    loss, baseline = after_loss(world, planned, ["fra"], etcd=etcd), forecast_baseline(world, planned.plan)
+    outlook, _ = forecast_loss(baseline, world, loss, (), ["fra"], is_current=True, has_etcd=True)
+    assert outlook.verdict.result == result
+    assert summary in outlook.verdict.summary
 
 
 @pytest.mark.parametrize(("bound_to", "cause"), [(None, Cause.NO_OTHER_CLUSTER), ("fra", Cause.BOUND)])

@@ -219,6 +219,7 @@ def forecast_loss(
         rejections=rejections,
         action="drain",
         loses_quorum=loss.verdict.etcd.keeps_quorum is False,
+        etcd_doubt=loss.verdict.etcd.doubt if lost else "",
         control_plane_losses=_control_plane_losses(world, loss, lost) if has_etcd else (),
     )
     return replace(outlook, verdict=assessment.verdict), assessment
