@@ -178,7 +178,8 @@ class _Calls:
 
     @property
     def total(self) -> int:
-        return sum(sample.calls for sample in self.samples.values())
+        counted_twice = sum(sample.counted_twice for sample in self.samples.values())
+        return sum(sample.calls for sample in self.samples.values()) - min(counted_twice, self.successes)
 
     @property
     def window_s(self) -> float:

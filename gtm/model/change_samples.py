@@ -91,6 +91,8 @@ class ChangeSample(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True
     """Their variance over their mean: 1 for independent callers, less for steady ones, more for bursts."""
     window_s: float = 0.0
     successes: RequestCount = 0
+    counted_twice: RequestCount = 0
+    """The failed connections that also count as successes, usually in their callers' clusters."""
     without_success_s: float = 0.0
     """The time since the last report with a success. An agent of 0.9.0 omits it."""
     outcomes: tuple[OutcomeCount, ...] = ()

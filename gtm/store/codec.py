@@ -411,7 +411,8 @@ def _validate_change_sample(sample: ChangeSample) -> str | None:
     counts = [
         number for each in sample.outcomes for number in (each.count, each.expected, each.count - each.new)
     ]
-    if sample.window_s <= 0 or min(sample.baseline_s, sample.usual_per_s, sample.successes, *counts) < 0:
+    counts += [sample.successes, sample.counted_twice]
+    if sample.window_s <= 0 or min(sample.baseline_s, sample.usual_per_s, *counts) < 0:
         return "changes: a count or the window is out of range"
     return None
 

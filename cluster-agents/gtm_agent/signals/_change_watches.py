@@ -35,6 +35,9 @@ MAX_SAMPLES = 500
 _Kind = tuple[str, int]
 """The outcome and status of an `OutcomeCount`."""
 _SUCCESS: _Kind = ("", 0)
+_COUNTED_TWICE: _Kind = ("", 1)
+"""A failed connection that another gateway, or another report, counts as a success."""
+_NO_FAILURES = frozenset({_SUCCESS, _COUNTED_TWICE, (Outcome.SLOW, SLOW_MS)})
 
 
 class SeenChange(NamedTuple):
@@ -162,6 +165,9 @@ class ChangeWatches:
                 if is_routed_away and counts[destination][_SUCCESS] <= 0 and self._has_successes(destination):
                     outcome = Outcome.BACKEND  # The destination is down, for its own callers too.
                 counts[_Series(service)][outcome, failure.status] += count
+        for series, each in counts.items():
+            if series.is_tcp:
+                each[_COUNTED_TWICE] = -each[_SUCCESS]
         return {series: positive for series, each in counts.items() if (positive := +each)}
 
     def _has_successes(self, series: _Series) -> bool:
@@ -225,7 +231,7 @@ def _with_noise(count: float) -> float:
 def _advance(sample: ChangeSample, interval: _Interval, newest: int, *, is_open: bool) -> ChangeSample:
     """Add an interval. After the watch, only the failures that are ongoing can continue."""
     outcomes = {(each.outcome, each.status): each for each in sample.outcomes}
-    for kind in sorted(interval.counts.keys() - outcomes.keys() - {_SUCCESS, (Outcome.SLOW, SLOW_MS)}):
+    for kind in sorted(interval.counts.keys() - outcomes.keys() - _NO_FAILURES):
         outcomes[kind] = OutcomeCount(outcome=kind[0], status=kind[1])
     successes, usual = interval.counts[_SUCCESS], sample.usual_per_s * interval.duration_s
     # A scanner's failures grow with time, and a service's own with its traffic.
@@ -252,6 +258,7 @@ def _advance(sample: ChangeSample, interval: _Interval, newest: int, *, is_open:
         sample,
         window_s=round(window_s, 2),
         successes=sample.successes + successes,
+        counted_twice=sample.counted_twice + interval.counts[_COUNTED_TWICE],
         without_success_s=0.0 if successes else round(sample.without_success_s + interval.duration_s, 2),
         outcomes=tuple(outcomes.values()),
     )

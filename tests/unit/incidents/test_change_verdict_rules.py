@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: Apache-2.0
 """Each row of the verdict table, for generated streams of requests through the agents' counters."""
 
+import re
 from dataclasses import replace
 
 import msgspec
@@ -328,6 +329,15 @@ def test_connections_that_fail_behind_a_peer_gateway_are_critical_and_undone():
     (incident,) = streams.incidents
     assert incident.next_step == "Undo it with `gtm rollback 1`."
     assert "They fail in us." in incident.effect
+
+
+def test_a_connection_that_fails_behind_a_peer_counts_once():
+    """The caller's gateway counts it as a success, and the peer as a failure."""
+    streams = Streams(is_paced=True).run(60, calls(10, TCP))
+    streams.change(resources=(f"DestinationRule/{WEB}",))
+    streams.run(30, calls(10, TCP), calls(10, TCP_FAILED_FOR_PEER, cluster="us"))
+    (incident,) = streams.incidents
+    assert re.search(r"(\d+) of \1 connections", incident.effect)
 
 
 def test_a_policy_that_denies_clients_and_a_busier_scanner_is_broken():
