@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Shows a client that the manager is still working on a change, because the safety check has no time limit.
+"""Shows a client that the manager is still working, because safety checks and forecasts have no time limit.
 
 On request, the response starts early, with white space that JSON parsers skip: a space as a heartbeat, and a
 line break for each percent of a bulk change that is written. Its status is then 200, so an error body carries
@@ -7,7 +7,8 @@ its own `status`.
 """
 
 import asyncio
-from contextlib import suppress
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager, suppress
 
 import msgspec
 from aiohttp import web
@@ -15,6 +16,7 @@ from aiohttp import web
 from gtm.api.bulk import HEARTBEAT_HEADER, PERCENT
 from gtm.api.http.responses import Handler, error_middleware
 from gtm.api.http.route import declared_route
+from gtm.runtime.waiting import cancel_and_wait
 from gtm.store.bulk.staging import FractionDoneCallback
 
 _HEARTBEAT_S = 5.0
@@ -32,21 +34,23 @@ def progress_callback(request: web.Request) -> FractionDoneCallback:
 
 @web.middleware
 async def progress_middleware(request: web.Request, handler: Handler) -> web.StreamResponse:
-    """Run a change to its end, whether or not the client keeps reading."""
+    """Show the progress of every change that has a safety check."""
     if (
         request.method in ("GET", "HEAD")
         or request.path not in _ASSESSED_PATHS
         or not declared_route(request)
     ):
         return await handler(request)
+    return await respond_with_progress(request, handler)
+
+
+async def respond_with_progress(request: web.Request, handler: Handler) -> web.StreamResponse:
+    """Run a handler that returns JSON to its end, whether or not the client keeps reading."""
     await request.read()  # A body that is too large still gets its own status.
     fractions: asyncio.Queue[float | None] = asyncio.Queue()
     request[_ON_PROGRESS] = fractions.put_nowait
     stream = web.StreamResponse(headers={"Content-Type": "application/json"})
-    interval_s = _HEARTBEAT_S if HEARTBEAT_HEADER in request.headers else None
-    if interval_s:
-        stream.headers[HEARTBEAT_HEADER] = "true"
-        stream.headers["X-Accel-Buffering"] = "no"  # Otherwise nginx would keep the heartbeats back.
+    if interval_s := _promise_heartbeats(request, stream):
         fractions.put_nowait(0)
     task = asyncio.ensure_future(error_middleware(request, handler))
     task.add_done_callback(lambda _task: fractions.put_nowait(None))
@@ -67,6 +71,34 @@ async def progress_middleware(request: web.Request, handler: Handler) -> web.Str
     with suppress(ConnectionError):
         await stream.write_eof(_body_with_status(task.result()))
     return stream
+
+
+@asynccontextmanager
+async def streaming_json(request: web.Request, stream: web.StreamResponse) -> AsyncIterator[None]:
+    """Start a response, and send heartbeats until the block ends. Each write must end between JSON tokens."""
+
+    async def beat(interval_s: float) -> None:
+        with suppress(ConnectionError):
+            while True:
+                await asyncio.sleep(interval_s)
+                await stream.write(b" ")
+
+    interval_s = _promise_heartbeats(request, stream)
+    await stream.prepare(request)
+    beats = [asyncio.create_task(beat(interval_s))] if interval_s else []
+    try:
+        yield
+    finally:
+        await cancel_and_wait(*beats)
+
+
+def _promise_heartbeats(request: web.Request, stream: web.StreamResponse) -> float | None:
+    """If the client asks for heartbeats, set the response's headers and return their interval."""
+    if HEARTBEAT_HEADER not in request.headers:
+        return None
+    stream.headers[HEARTBEAT_HEADER] = "true"
+    stream.headers["X-Accel-Buffering"] = "no"  # Otherwise nginx would keep the heartbeats back.
+    return _HEARTBEAT_S
 
 
 async def _next_fraction(fractions: asyncio.Queue[float | None], timeout_s: float | None) -> float | None:

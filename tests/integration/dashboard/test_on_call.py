@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from gtm.api import client as api_client
 from gtm.api.dashboard.proxy import serve_dashboard
+from gtm.api.handlers import fleet as fleet_handlers
 from gtm.api.http import progress
 from gtm.control.safety import assessment
 from gtm.model.certificate_report import CertificateReport, CertificateStatus, HostCertificateState
@@ -22,7 +23,7 @@ from gtm.store import codec, keys
 from gtm.store.protocol import Put
 from tests.integration.dashboard import fleet
 from tests.integration.dashboard.screen import BEYOND_THE_EDGE, Screen, check_accessibility, open_screen
-from tests.integration.dashboard.test_forecasts import choose, until_verdict
+from tests.integration.dashboard.test_forecasts import VERDICT, choose, until_verdict
 from tests.integration.dashboard.test_incidents import cells, click, type_into
 from tests.support.browser import CHROMIUM, open_browser
 from tests.support.checked_servers import Site
@@ -218,6 +219,34 @@ async def test_a_dead_site_without_an_agent_is_not_green_in_what_if(stack, tmp_p
     screen = await open_gtm_up(stack, up)
     await screen.show("whatif")
     await screen.browser.until(f"{cells('Losing one', 2)}.startsWith('✕already down')")
+
+
+async def test_slow_forecasts_end_with_their_results(screen, stack, monkeypatch):
+    browser, forecast_loss = screen.browser, fleet_handlers.forecast_loss
+    started, may_end = [], threading.Event()
+
+    def slow(*arguments, **options):
+        started.append(True)
+        may_end.wait()
+        return forecast_loss(*arguments, **options)
+
+    monkeypatch.setattr(api_client, "REQUEST_TIMEOUT_S", LIMIT_S)
+    monkeypatch.setattr(progress, "_HEARTBEAT_S", 0.1)
+    monkeypatch.setattr(fleet_handlers, "forecast_loss", slow)
+    client = api_client.ApiClient([screen.url.removeprefix("http://")], None, token=screen.operator)
+    await stack.enter_async_context(client)
+    await browser.open(await stack.enter_async_context(serve_dashboard(client)))
+    await browser.until_text("4 of 4 clusters healthy")
+    try:
+        await browser.run(f"{SHORTEN_LIMITS}; location.hash = '#/whatif'")
+        await choose(browser, "without", "us")
+        await until(lambda: len(started) == 2)  # The table of all losses, and the selected loss.
+        await asyncio.sleep(1.5 * LIMIT_S)
+        assert len(started) == 2, "the page gave up and asked again"
+    finally:
+        may_end.set()
+    await browser.until(VERDICT)
+    await browser.until("!document.body.innerText.includes('Computing')")
 
 
 @pytest.mark.parametrize("is_rejected", [False, True])

@@ -3,6 +3,7 @@
 
 const RECONNECT_MS = 2000;
 const SILENCE_MS = 60000;
+const HEARTBEATS = { "X-GTM-Heartbeat": "true" };
 // The bearer token. It is empty if a client certificate or a proxy authenticates the user, and null while logged out.
 let token = null;
 export const useToken = (value) => { token = value; forget(); };
@@ -51,10 +52,10 @@ async function requestJson(path, options, signal) {
   }
 }
 
-// The safety check of a change has no time limit, so ask for heartbeats. They start the response early, with the
+// A safety check or a forecast has no time limit, so ask for heartbeats. They start the response early, with the
 // status 200, and an error then has its status in the body.
 async function submit(method, path, body, signal) {
-  const result = await requestJson(path, { ...postOptions(body, { "X-GTM-Heartbeat": "true" }), method }, signal);
+  const result = await requestJson(path, { ...postOptions(body, HEARTBEATS), method }, signal);
   if (result?.error?.faults) throw Object.assign(new Refused(result.error.status, result.error.faults), { isFromGtm: true });
   return result;
 }
@@ -111,7 +112,7 @@ export function reader({ signal, kept }) {
 // Read a JSON object that is streamed one member per line, possibly over minutes. `onProgress` receives the members so far
 // and the total count, and returns false to stop reading.
 async function members(path, body, onProgress, signal) {
-  const response = await open(path, { ...postOptions(body), signal });
+  const response = await open(path, { ...postOptions(body, HEARTBEATS), signal });
   const count = Number(response.headers.get("X-Total-Count"));
   const reader = response.body.pipeThrough(new TextDecoderStream()).getReader();
   let text = "";
