@@ -44,6 +44,8 @@ ERRORS_RISE_AT_THE_MARK = """(() => {
   return isCalmBefore && all.some(([x, percent]) => x >= at && percent === 50);
 })()"""
 MAIN = "document.querySelector('main').innerText"
+ALL_CURRENT = f"{cells('Losing one', 2)}.split('|').filter((text) => !/out of date/.test(text)).length === 4"
+ALL_OUT_OF_DATE = f"{cells('Losing one', 2)}.match(/out of date/g)?.length === 4"
 
 
 @pytest_asyncio.fixture(loop_scope="module")
@@ -166,3 +168,25 @@ async def test_lost_clusters_count_as_lost(screen):
     await choose(browser, "without", "ap", "br", "us")
     await browser.until_text("All traffic is lost")
     assert "Traffic moved" not in await browser.run(MAIN)
+
+
+@pytest.mark.parametrize(
+    "response", ["new Promise(() => {})", "Promise.reject(new TypeError())"], ids=["hangs", "fails"]
+)
+async def test_forecasts_that_are_not_renewed_are_out_of_date(screen, response):
+    await screen.show("whatif")
+    await screen.browser.until(ALL_CURRENT)
+    await screen.browser.run(intercept("whatif", response))
+    await screen.browser.until(f"{IS_LIVE} && {ALL_OUT_OF_DATE}")
+
+
+async def test_forecasts_from_before_an_incident_are_out_of_date(screen):
+    browser = screen.browser
+    await screen.show("world")
+    # After a slow computation, the page waits ten times as long before it asks again.
+    slow = "new Promise((resolve) => setTimeout(resolve, 10000)).then(() => send(url, options))"
+    await browser.run(f"{intercept('whatif', slow)}; location.hash = '#/whatif'")
+    await browser.until(ALL_CURRENT)
+    await screen.store.commit([], [Put(keys.service_report("eu", WEB), codec.encode(report(0, 8)))])
+    await browser.until("document.title.startsWith('(1)')")
+    assert await browser.run(ALL_OUT_OF_DATE)

@@ -8,7 +8,7 @@ import { duration, moment, nodeName } from "/dashboard/words.js";
 // The server sends an event at least every 5 s. A connection that is silent for longer may be dead without an error.
 export const SILENT_MS = 9000;
 // Data is refreshed every few seconds and cached for up to 5 s, so older data means trouble.
-const STALE_MS = 15000;
+export const STALE_MS = 15000;
 const MAX_ALTERNATIVES = 4;
 
 // `isGrey`: nothing on the page is known to be current.

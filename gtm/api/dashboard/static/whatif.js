@@ -2,31 +2,38 @@
 // The what-if page: the effect of losing or draining clusters. It is read-only.
 
 import { h, prose } from "/dashboard/dom.js";
+import { STALE_MS } from "/dashboard/freshness.js";
 import { grouping, sourceCell } from "/dashboard/sources.js";
 import { duration, few, groupBy, isDnsOnly, number, sitesOf, table, tag } from "/dashboard/words.js";
 
 const WAYS = { without: "is lost", drain: "is drained" };
 const TONES = { ok: "good", "capacity-unknown": "idle", caveat: "held", unknown: "held", failing: "bad", rejected: "bad" };
 
+const incidentIds = ({ incidents }) => incidents.map(({ id }) => id).sort().join();
+
 // Simulating the loss of each cluster takes minutes in a large fleet, so rows are streamed while the page is shown.
-async function everyLoss(api, draw) {
-  const losses = (api.kept.losses ??= { until: 0, busy: false, results: {}, count: 0, at: 0 });
+// Each row has its forecast, when that was requested, and the incidents of that time.
+// `waitingSince` is when the wait for the next row began, and null once all rows have arrived.
+async function everyLoss(api, status, draw) {
+  const losses = (api.kept.losses ??= { until: 0, busy: false, rows: {}, count: 0, began: 0, waitingSince: null });
   if (losses.busy || Date.now() < losses.until) return;
-  losses.busy = true;
   const began = Date.now();
-  let isComplete = false;
+  Object.assign(losses, { busy: true, began, waitingSince: losses.waitingSince ?? began });
   try {
     await api.members("whatif", { each: true }, (results, count) => {
-      Object.assign(losses, { count, results: { ...losses.results, ...results }, at: losses.at || began });
-      isComplete = Object.keys(results).length === count;
-      if (isComplete) losses.at = began;
+      for (const [name, forecast] of Object.entries(results)) losses.rows[name] = { forecast, at: began, incidents: incidentIds(status) };
+      Object.assign(losses, { count, waitingSince: Object.keys(results).length === count ? null : Date.now() });
       draw();
       return true;
     });
   } finally {
-    Object.assign(losses, { busy: false, until: isComplete ? Date.now() + api.REST * (Date.now() - began) : 0 });
+    Object.assign(losses, { busy: false, until: losses.waitingSince === null ? Date.now() + api.REST * (Date.now() - began) : 0 });
   }
 }
+
+// The rows age while the page is live. A row no longer holds if the incidents have changed, or if its replacement is overdue.
+const isOutdated = (row, { began, waitingSince }, status) =>
+  row.incidents !== incidentIds(status) || (row.at < began && waitingSince !== null && Date.now() - waitingSince > STALE_MS);
 
 const activeNames = (status) => status.clusters.filter((cluster) => cluster.state === "active").map((cluster) => cluster.name);
 // The loss of a cluster that serves nothing changes nothing, but its row must not be green. The keys are labels of its health.
@@ -36,15 +43,18 @@ const deadText = (status, name) => DEAD[status.clusters.find((cluster) => cluste
 const selection = (choice, status) => (choice.gone ?? []).filter((name) => activeNames(status).includes(name));
 
 export async function load(api, _path, choice, draw) {
-  everyLoss(api, draw).catch(() => {}); // the page shell reports an unreachable manager
-  const [gone, way] = [selection(choice, await api.status()), choice.way ?? "without"];
+  const status = await api.status();
+  everyLoss(api, status, draw).catch(() => {}); // the next load asks again, and the rows become outdated meanwhile
+  const [gone, way] = [selection(choice, status), choice.way ?? "without"];
   return { one: gone.length ? await api.seldom("whatif", { [way]: gone }) : null, gone, way };
 }
 
 export function view(page) {
   const { status, data, choice, choose, kept } = page;
   const [names, gone, way] = [activeNames(status), selection(choice, status), choice.way ?? "without"];
-  const { results = {}, count = 0, at = 0 } = kept.losses ?? {};
+  const { rows = {}, count = 0 } = kept.losses ?? {};
+  const computed = names.filter((name) => rows[name]);
+  const oldestAt = Math.min(...computed.map((name) => rows[name].at));
   const toggle = (label, members) => {
     const isPressed = members.every((name) => gone.includes(name));
     const others = gone.filter((name) => !members.includes(name));
@@ -55,9 +65,9 @@ export function view(page) {
   const isLoaded = data?.one && data.gone.join() === gone.join() && data.way === way;
   return [
     h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "Forecast a cluster loss or drain"), h("p", { class: "quiet" }, "Forecasts use the same logic as live routing. They do not change traffic.")),
-    h("section", { class: "card", "aria-label": "Each cluster" }, lossTable(names.filter((name) => results[name]), results, page),
-      at > 0 && h("p", { class: "quiet small" }, `Computed from the state of ${duration((Date.now() - at) / 1000 + status.state_age_s)} ago.`),
-      names.some((name) => !results[name]) && h("p", { class: "quiet" }, `Computing… ${count > 20 ? `${Object.keys(results).length} of ${count} done` : ""}`)),
+    h("section", { class: "card", "aria-label": "Each cluster" }, lossTable(computed, kept.losses, page),
+      computed.length > 0 && h("p", { class: "quiet small" }, `Computed from the state of ${duration((Date.now() - oldestAt) / 1000 + status.state_age_s)} ago.`),
+      computed.length < names.length && h("p", { class: "quiet" }, `Computing… ${count > 20 ? `${computed.length} of ${count} done` : ""}`)),
     h("section", { class: "card", "aria-labelledby": "chosen" },
       h("h2", { id: "chosen" }, gone.length ? `If ${gone.join(" and ")} ${gone.length > 1 ? WAYS[way].replace("is", "are") : WAYS[way]}` : "Choose clusters"),
       h("fieldset", { class: "choices" }, h("legend", { class: "spoken" }, "Clusters"), names.map((name) => toggle(name, [name])),
@@ -79,11 +89,13 @@ export const verdict = (decided, page) =>
     decided.rejections.length > 0 && [few(decided.rejections.map((text) => h("p", { class: "alarm lines" }, prose(text))), "failed safety checks"),
       h("p", { class: "quiet" }, "The figures below show the effect of overriding the safety checks.")]);
 
-function lossTable(names, results, page) {
+function lossTable(names, losses, page) {
   const dnsOnly = isDnsOnly(page.status);
   return table("Losing one cluster at a time", ["Lost cluster", "Result", ...(dnsOnly ? [] : ["Highest remaining utilization"]), h("span", { class: "spoken" }, "Details")], names.map((name) => {
-    const fullest = results[name].totals.filter((row) => row.limit).sort((a, b) => b.after / b.limit - a.after / a.limit)[0];
-    return [name, deadText(page.status, name) ? tag("bad", deadText(page.status, name)) : verdictTag(results[name].verdict, page), ...(dnsOnly ? [] : [fullest ? `${fullest.cluster}: ${Math.round((100 * fullest.after) / fullest.limit)} % of its limit` : "unknown"]),
+    const row = losses.rows[name];
+    const stale = page.stale || isOutdated(row, losses, page.status);
+    const fullest = row.forecast.totals.filter(({ limit }) => limit).sort((a, b) => b.after / b.limit - a.after / a.limit)[0];
+    return [name, deadText(page.status, name) ? tag("bad", deadText(page.status, name)) : verdictTag(row.forecast.verdict, { ...page, stale }), ...(dnsOnly ? [] : [fullest ? `${fullest.cluster}: ${Math.round((100 * fullest.after) / fullest.limit)} % of its limit` : "unknown"]),
       h("button", { type: "button", class: "plain", "aria-label": `Details of losing ${name}`, onclick: () => page.choose({ gone: [name], way: "without" }) }, "Details")];
   }));
 }
