@@ -195,6 +195,24 @@ async def test_two_of_many_services_fail_for_their_own_reasons(stack, tmp_path, 
     assert related.startswith("shop/api, shop/www")
 
 
+async def test_a_link_keeps_its_service_among_rows_with_the_same_address(stack, tmp_path):
+    up, sites = Standalone(tmp_path), {free_port(): Site(), free_port(): Site()}
+    for port, site in sites.items():
+        await stack.enter_async_context(site.running("127.0.25.1", port))
+    api_port, www_port = sites
+    services = [checked_service("api", CHECKED, api_port), checked_service("www", CHECKED, www_port)]
+    up.file.write_text("".join([zone(), *services]))
+    screen = await open_gtm_up(stack, up)
+    browser, first_link = screen.browser, "document.querySelector('tbody a')"
+    await screen.show("checks")
+    await type_into(browser, "input[type=search]", "127.0.25.1")
+    await browser.until(f"{cells('Checked addresses', 3)} === '✓healthy|✓healthy'")
+    await browser.until(f"(window.link = {first_link}).innerText === 'shop/api'")
+    sites[www_port].response = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: 0\r\n\r\n"
+    await browser.until(f"{first_link}.innerText === 'shop/www'")
+    assert await browser.run("[link.isConnected, link.hash]") == [True, "#/services/shop/api"]
+
+
 async def test_what_if_and_recovery_agree_on_the_loss_of_the_last_manager(screen):
     browser = screen.browser
     witness = Witness.model_validate({"metadata": {"name": "m1"}, "spec": {"site": "us", "region": "us"}})

@@ -110,13 +110,15 @@ const MAX_PHONE_COLUMNS = 3;
 const headText = (head) => (head.nodeName === "TH" ? head.dataset.label : head.textContent ?? head);
 
 // A row keeps its elements when the rows move, so that a click cannot land on another row's link.
-function rowKey([first]) {
-  const name = [first].flat(Infinity).find(Boolean);
-  return name?.textContent ?? name;
+// Its name alone is no key, because many services can share an address.
+function tableRow(cells, heads) {
+  const row = h("tr", {}, cells.map((cell, index) => (index ? h("td", { "data-label": headText(heads[index]) }, cell) : h("th", { scope: "row" }, cell))));
+  row.dataset.key = [row.firstChild.firstChild?.textContent, ...[...row.querySelectorAll("a")].map((link) => link.hash)].join(" ");
+  return row;
 }
 
 export const table = (caption, heads, rows) =>
   h("div", { class: "scroll", tabindex: "0", role: "region", "aria-label": caption },
     h("table", { class: heads.length > MAX_PHONE_COLUMNS && "stacks" }, h("caption", {}, caption),
       h("thead", {}, h("tr", {}, heads.map((head) => (head.nodeName === "TH" ? head : h("th", { scope: "col" }, head))))),
-      h("tbody", {}, rows.map((row) => h("tr", { "data-key": rowKey(row) }, row.map((cell, index) => (index ? h("td", { "data-label": headText(heads[index]) }, cell) : h("th", { scope: "row" }, cell))))))));
+      h("tbody", {}, rows.map((row) => tableRow(row, heads)))));
