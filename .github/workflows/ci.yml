@@ -6,8 +6,8 @@ on:
   pull_request:
   workflow_call:
     inputs:
-      suites:
-        description: The argument of .ci/run.
+      step:
+        description: One step of `.ci/run all`, instead of the default steps.
         type: string
 permissions:
   contents: read
@@ -30,6 +30,6 @@ jobs:
           init-shell: none
       - name: Prepare the container
         run: git config --system --add safe.directory '*'
-      - run: .ci/run "$SUITES"
+      - run: .ci/run ${STEP:+all --from "$STEP" --to "$STEP"}
         env:
-          SUITES: ${{ inputs.suites }}
+          STEP: ${{ inputs.step }}

@@ -9,6 +9,8 @@ permissions:
 jobs:
   version:
     runs-on: ubuntu-24.04
+    outputs:
+      steps: ${{ steps.list.outputs.steps }}
     steps:
       - uses: actions/checkout@v5
         with:
@@ -19,11 +21,18 @@ jobs:
             echo "::error::The tag $GITHUB_REF_NAME does not match the version in gtm/__init__.py."
             exit 1
           fi
+      - id: list
+        name: List the steps of CI, which are too long for one job
+        run: echo "steps=$(.ci/run all --list | jq --compact-output --null-input --raw-input '[inputs]')" >>"$GITHUB_OUTPUT"
   test:
     needs: version
+    strategy:
+      fail-fast: false
+      matrix:
+        step: ${{ fromJSON(needs.version.outputs.steps) }}
     uses: ./.github/workflows/ci.yml
     with:
-      suites: all
+      step: ${{ matrix.step }}
   publish:
     needs: test
     runs-on: ubuntu-24.04

@@ -172,7 +172,12 @@ def test_an_interrupted_run_fails_and_stops_its_tests(tmp_path):
 
 @pytest.mark.parametrize(
     "suites",
-    [["all"], ["default", "simulation-and-properties", "slow", "spire", "extended"], ["faults"]],
+    [
+        ["all"],
+        ["default", "simulation-and-properties", "slow", "spire", "extended"],
+        ["faults"],
+        ["waiting-faults", "lab-faults", "site-faults", "vm-faults", "other-faults"],
+    ],
     ids="+".join,
 )
 def test_every_test_file_belongs_to_exactly_one_job(suites):

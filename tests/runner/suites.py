@@ -149,10 +149,17 @@ _SHORT_FAULTS = {
     "vms": "five_commands_build_a_fleet",
 }
 _CI_FAULTS = [_select(_FAULTS[name], keywords) for name, keywords in _SHORT_FAULTS.items()]
-_LONG_FAULTS = [
-    *(job for name, job in _FAULTS.items() if name not in _SHORT_FAULTS),
-    *(_select(_FAULTS[name], f"not ({keywords})") for name, keywords in _SHORT_FAULTS.items()),
-]
+_LONG_FAULTS = _FAULTS | {
+    name: _select(_FAULTS[name], f"not ({keywords})") for name, keywords in _SHORT_FAULTS.items()
+}
+# Together they take hours, so `.ci/run all` has a step for each of these suites.
+_LONG_FAULT_SUITES = {
+    "waiting-faults": list(_WAITING_FAULTS),
+    "lab-faults": ["lab-faults", "lab-decisions"],
+    "site-faults": ["failovers"],
+    "vm-faults": ["vms"],
+    "other-faults": ["faults", "overload"],
+}
 
 _OLDER_ENVOY = Job(
     "older-envoy",
@@ -233,7 +240,11 @@ SUITES = {
     "faults-and-kubernetes": Suite(
         [*_CI_FAULTS, _KUBERNETES["kubernetes"], _CI_INSTALLER, _CI_CHARTS], parallel=3
     ),
-    "long-faults": Suite([*_LONG_FAULTS, _RECOVERY_VARIANTS], _PARALLEL),
+    **{
+        suite: Suite([_LONG_FAULTS[name] for name in jobs], _PARALLEL)
+        for suite, jobs in _LONG_FAULT_SUITES.items()
+    },
+    "installer-recoveries": Suite([_RECOVERY_VARIANTS]),
     "platforms": Suite(
         [_select(_KUBERNETES["installer"], _PLATFORMS), _select(_KUBERNETES["charts"], _LONG_CHARTS)]
     ),
