@@ -152,6 +152,15 @@ def test_a_secondary_serves_the_challenges_and_keeps_the_records_of_all_other_na
             assert new.rcode == Rcode.NOERROR
 
 
+@pytest.mark.parametrize("kind", REDIRECTS)
+def test_a_wildcard_that_a_transfer_cannot_copy_is_an_obstacle(kind):
+    table, name = build([("*", kind)], []), wire("_acme-challenge.a")
+    assert f"*.example.com. has {'a DNAME' if kind == 'DNAME' else 'NS records'}" in obstacle(
+        table.zones[ORIGIN], name
+    )
+    assert transfer(with_challenges(table, [name])) == transfer(table)
+
+
 @SETTINGS
 @given(contents(), CHALLENGES, CHALLENGES, st.booleans())
 def test_an_incremental_transfer_follows_challenges_and_failovers(content, first, second, has_moved):

@@ -27,8 +27,12 @@ def obstacle(zone: ZoneTable, lower_name: bytes) -> str:
         node = zone.nodes.get(ancestor)
         if node is None:
             wildcard = WILDCARD + parent_of(ancestor)
-            if wildcard in zone.nodes and RRType.DNAME in zone.nodes[wildcard].sets:  # it cannot be copied
+            # A copy of these records would hide the challenge from a secondary.
+            types = zone.nodes[wildcard].sets if wildcard in zone.nodes else {}
+            if RRType.DNAME in types:
                 return f"{name_to_text(wildcard)} has a DNAME; remove it (RFC 6672 section 3.3)"
+            if RRType.NS in types:
+                return f"{name_to_text(wildcard)} has NS records; remove them (RFC 4592 section 4.2)"
             break
         if node.cut:
             return f"{name_to_text(ancestor)} is delegated; remove its NS records, or update its servers"
