@@ -92,7 +92,10 @@ def _enter(configuration: Configuration, application: Application, call: Call, c
     if not is_external:
         has_entry = in_ranges(call.source, (*_PRIVATE_RANGES, LISTED_RANGE))
     elif call.host and any(route.unowned_host == call.host for route in application.routes):
-        has_entry = True
+        # A Gateway limits its routes to its own hosts. Only a public HTTPRoute comes with one.
+        has_entry = not any(
+            route.kind == "HTTPRoute" and "public" in route.gateways for route in application.routes
+        )
     else:
         has_entry = is_public and (is_tcp or call.host == call.service.public_host)
     if not has_entry:
