@@ -1,9 +1,10 @@
 # SPDX-License-Identifier: Apache-2.0
 """Checks that running servers serve a zone correctly and consistently, including key RFC 8906 tests.
 
-Only the given servers are queried, and queries are not retried.
+Only the given servers are queried, and a query without a response is not retried.
 """
 
+import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from ipaddress import ip_address
@@ -16,6 +17,10 @@ from gtm.model.ids import HostOrIp, PortNumber
 
 _SUBNET = ip_address("198.51.100.1")
 _NONEXISTENT_LABEL = "gtm-check-does-not-exist"
+_SOA_ROUNDS = 4
+_SOA_PAUSE_S = 0.5
+"""A server's workers do not all get a new version of the zone at the same moment."""
+_SERIAL_MODULUS = 2**32
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -72,12 +77,27 @@ class _ServerCheck:
             self.report(ZoneFindingLevel.WARNING, "the answer for the SOA isn't authoritative (no AA)")
         if "ra" in over_udp.flags:
             self.report(ZoneFindingLevel.WARNING, "offers recursion (RA); an authoritative server shouldn't")
-        over_tcp = await self.send_query("SOA", transport="tcp")
-        if over_tcp is not None and _answer_values(over_tcp, "SOA") != soa:
+        if await self._differs_over_tcp(soa):
             self.report(
                 ZoneFindingLevel.WARNING, "TCP and UDP give different SOA records (RFC 7766 section 5)"
             )
         return soa
+
+    async def _differs_over_tcp(self, udp_soa: tuple[str, ...]) -> bool:
+        """Return whether TCP gives another SOA record. A serial that changes meanwhile does not count."""
+        for round_number in range(_SOA_ROUNDS):
+            await asyncio.sleep(_SOA_PAUSE_S if round_number else 0)
+            over_tcp = await self.send_query("SOA", transport="tcp")
+            tcp_soa = _answer_values(over_tcp, "SOA")
+            if over_tcp is None or tcp_soa == udp_soa:
+                return False
+            if list(map(_without_serial, tcp_soa)) != list(map(_without_serial, udp_soa)):
+                return True
+            later_soa = _answer_values(await self.send_query("SOA"), "SOA") or udp_soa
+            if _is_serial_between(udp_soa[0], tcp_soa[0], later_soa[0]):
+                return False
+            udp_soa = later_soa
+        return True
 
     async def check_denials(self) -> None:
         """Check negative answers and the ECS scope of static data."""
@@ -146,10 +166,20 @@ def check_servers_agree(origin: str, server_results: Sequence[ServerCheckResult]
             message = f"{origin}: servers differ in {rtype}: {details}"
             findings.append(ZoneFinding(level=ZoneFindingLevel.WARNING, where="all servers", message=message))
     if not findings and len({view.soa for view in server_results}) > 1:
-        serials = "; ".join(f"{view.server} has {view.soa.split()[2]}" for view in server_results)
+        serials = "; ".join(f"{view.server} has {_serial(view.soa)}" for view in server_results)
         message = f"{origin}: serials differ, which is normal for independent nodes: {serials}"
         findings.append(ZoneFinding(level=ZoneFindingLevel.NOTE, where="all servers", message=message))
     return tuple(findings)
+
+
+def _serial(soa: str) -> int:
+    return int(soa.split()[2])
+
+
+def _is_serial_between(earlier_soa: str, soa: str, later_soa: str) -> bool:
+    """Return whether a serial lies on the way from an earlier to a later one. Serials wrap (RFC 1982)."""
+    step, span = ((_serial(each) - _serial(earlier_soa)) % _SERIAL_MODULUS for each in (soa, later_soa))
+    return step <= span < _SERIAL_MODULUS // 2
 
 
 def _without_serial(soa: str) -> str:
