@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from gtm.incidents.control_plane import ALERT_CLOCK_SKEW_S
 from gtm.incidents.wording import abbreviate_names, failback_command, foreign_text
 from gtm.model.certificate_report import (
     CertificateRow,
@@ -37,7 +38,7 @@ type _StateByHostAndSite = Mapping[tuple[DnsName, ClusterName], HostCertificateS
 def certificate_rows(world: World, plan: RoutingPlan, now_s: float | None) -> list[CertificateRow]:
     """Return the certificates that need attention, by cluster and host.
 
-    `now_s` matters only for a silent agent, which cannot report an expiry. It moves no traffic.
+    `now_s` matters only for an expiry that the agent has not reported. It moves no traffic.
     """
     return _rows(world, plan, now_s, _failing_sites(world, plan))
 
@@ -59,9 +60,11 @@ def _rows(
     rows = []
     for cluster, states in sorted(_states_by_cluster(world, plan, failing).items()):
         is_silent = cluster not in world.heartbeats
+        # A running agent gets time to report an expiry itself. Its report can be old after a restart.
+        wait_s = 0.0 if is_silent else ALERT_CLOCK_SKEW_S
         for host, state in sorted(states.items()):
-            is_unreported = is_silent and state.status is CertificateStatus.VALID
-            if is_unreported and now_s is not None and now_s > state.until_s:
+            is_valid = state.status is CertificateStatus.VALID
+            if is_valid and now_s is not None and now_s > state.until_s + wait_s:
                 state = replace(state, status=CertificateStatus.EXPIRED, is_late=True)
             service = service_by_host.get(host, "")
             if (host, cluster) in failing or _needs_attention(plan, service, host, cluster, state):
@@ -139,8 +142,8 @@ def host_certificate_incidents(
             missing.setdefault(row.cluster, []).append(row)
         elif row.certificate.is_late and row.certificate.is_acme:
             unrenewed.setdefault(row.cluster, []).append(row)
-    for cluster, rows in missing.items():
-        yield _missing_incident(plan, rows, is_silent=cluster not in world.heartbeats)
+    for rows in missing.values():
+        yield _missing_incident(world, plan, rows)
     yield from map(_renewal_incident, unrenewed.values())
 
 
@@ -160,7 +163,7 @@ def _has_https_worked(world: World, row: CertificateRow, now_s: float | None) ->
     return bool(starts_s)
 
 
-def _missing_incident(plan: RoutingPlan, rows: Sequence[CertificateRow], *, is_silent: bool) -> Incident:
+def _missing_incident(world: World, plan: RoutingPlan, rows: Sequence[CertificateRow]) -> Incident:
     rows = sorted(rows, key=lambda row: not row.has_clients)
     cluster, failing = rows[0].cluster, [row.host for row in rows if row.has_clients]
     incident = replace(
@@ -170,10 +173,18 @@ def _missing_incident(plan: RoutingPlan, rows: Sequence[CertificateRow], *, is_s
     )
     if not failing:
         return incident
-    hosts, verb = abbreviate_names(failing), "may fail" if is_silent else "fail"
+    is_silent, report = cluster not in world.heartbeats, world.certificates.get(cluster)
+    reported = report.hosts.get(rows[0].host) if report else None
+    is_unreported = reported is not None and reported.status is CertificateStatus.VALID
+    hosts, verb = abbreviate_names(failing), "may fail" if is_silent or is_unreported else "fail"
     reaction = "No other site can take those clients, so DNS is unchanged."
     if is_silent:
         reaction = f"A silent agent moves no traffic. If clients fail, run `gtm drain {cluster}`."
+    elif is_unreported:
+        reaction = (
+            "The agent still reports the certificate as valid, so no traffic moves. Check its log and the "
+            f"clocks. If clients fail, run `gtm drain {cluster}`."
+        )
     elif waiting := _waiting_for_failback(plan, rows[0]):
         command = failback_command(incident.id, [rows[0].service], waiting[0])
         reaction = (

@@ -283,6 +283,17 @@ def test_an_expiry_that_passes_while_the_agent_is_silent_opens_an_incident():
     assert (incident.severity, incident.clusters) == ("critical", ("eu",))
 
 
+@pytest.mark.parametrize("state", [VALID, replace(VALID, is_late=True)])
+def test_an_expiry_that_a_running_agent_does_not_report_is_critical(state):
+    """An agent keeps its previous report after a restart, until it has an assignment and its certificates."""
+    found = incidents(fleet(eu=state), VALID.until_s + 120)
+    assert "renewal-failing/eu" not in found
+    incident = found["host-certificate-missing/eu"]
+    assert incident.severity == "critical"
+    assert "expired at" in incident.summary
+    assert "`gtm drain eu`" in incident.reaction
+
+
 def loss_verdict(world):
     planned = replan(None, world)
     loss = apply_loss(world, planned, ["eu"], LossVerdict())
