@@ -29,6 +29,7 @@ from gtm.settings.address import DialAddress
 from gtm.site.layout import Layout
 from gtm.standalone.discovery import (
     StandaloneInstance,
+    has_process,
     instance_at,
     instances_in_current_dir,
     running_instances,
@@ -137,6 +138,8 @@ def api_client(
     if not addresses and _is_meant_for_site() and not load_saved_fleet():
         raise ConfigError(["run this command as root on a control VM, or set GTM_API and GTM_IDENTITY"])
     if not addresses:
+        if identity_dir is None:
+            _require_no_starting_instance()
         state_dir = os.environ.get("GTM_STATE_DIR")
         if orphans := describe_orphaned_workers(Path(state_dir).resolve() if state_dir else None):
             raise ConfigError(orphans)
@@ -151,6 +154,15 @@ def api_client(
         error = "--identity: no identity is set; pass an operator's identity directory or set GTM_IDENTITY"
         raise ConfigError([error, *_saved_fleet_hints()])
     return ApiClient(addresses, directory, token_file)
+
+
+def _require_no_starting_instance() -> None:
+    """Call this after `local_instance` has found none. Raises ConfigError."""
+    state_dir = os.environ.get("GTM_STATE_DIR")
+    if has_process(Path(state_dir) if state_dir else None):
+        raise ConfigError(
+            ["`gtm up` is starting or stopping, and accepts no commands now. Try again, or read its log"]
+        )
 
 
 def _require_no_saved_fleet(variable: str, addresses: Sequence[str]) -> None:
@@ -213,6 +225,8 @@ def local_dns_servers() -> tuple[str, ...]:
     running = local_instance() or read_context(default_lab_dir())
     if not running and _is_root_on_control_vm():
         return tuple(site_access.dns_addresses(Layout()))
+    if not running:
+        _require_no_starting_instance()
     return running.dns if running else ()
 
 

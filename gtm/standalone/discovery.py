@@ -13,7 +13,7 @@ import socket
 import struct
 import zlib
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from pathlib import Path
 
 import msgspec
@@ -22,6 +22,7 @@ from gtm.model.errors import ConfigError
 from gtm.model.ids import HostPortText
 
 _PREFIX = "gtm-up/"
+_PROCESS_PREFIX = "gtm-up-process/"
 _TIMEOUT_S = 30.0
 _MAX_BYTES = 64 * 1024
 _LOGIN_USERS = range(1000, 60_001)
@@ -55,6 +56,26 @@ async def serve_instance_discovery(instance: StandaloneInstance) -> asyncio.Serv
     return await asyncio.start_unix_server(respond, sock=listener)
 
 
+@contextmanager
+def announce_process(state_dir: Path) -> Iterator[None]:
+    """Let `has_process` find this process, also before it can describe its instance."""
+    with socket.socket(socket.AF_UNIX) as listener:
+        listener.bind(f"\0{_process_name_prefix(state_dir)}{secrets.token_hex(8)}")
+        listener.listen(socket.SOMAXCONN)
+        yield
+
+
+def has_process(state_dir: Path | None) -> bool:
+    """Return whether a process of `gtm up` exists, for this state directory or for any."""
+    for name in _socket_names(_process_name_prefix(state_dir)):
+        with suppress(OSError), socket.socket(socket.AF_UNIX) as connection:
+            connection.setblocking(False)
+            connection.connect(f"\0{name}")
+            if _is_own_or_service(_peer_uid(connection)):
+                return True
+    return False
+
+
 def instance_at(state_dir: Path) -> StandaloneInstance | None:
     try:
         owner = state_dir.stat().st_uid
@@ -67,10 +88,7 @@ def instance_at(state_dir: Path) -> StandaloneInstance | None:
 
 def running_instances() -> list[StandaloneInstance]:
     """Return this user's instances. Root also gets those of system services, but not those of people."""
-    own_uid = os.geteuid()
-    instances = _instances(
-        _socket_name_prefix(), lambda user: user == own_uid or (own_uid == 0 and user not in _LOGIN_USERS)
-    )
+    instances = _instances(_socket_name_prefix(), _is_own_or_service)
     # At the end of a handover, both processes respond for a moment.
     return list({(instance.state_dir, instance.token): instance for instance in instances}.values())
 
@@ -98,19 +116,33 @@ def single_instance(instances: Sequence[StandaloneInstance]) -> StandaloneInstan
     return instances[0] if instances else None
 
 
-def _socket_name_prefix() -> str:
-    return f"{_PREFIX}{zlib.crc32(os.environb.get(b'TMPDIR', b'').rstrip(b'/') or b'/tmp'):08x}/"
+def _is_own_or_service(user: int) -> bool:
+    own_uid = os.geteuid()
+    return user == own_uid or (own_uid == 0 and user not in _LOGIN_USERS)
+
+
+def _socket_name_prefix(kind: str = _PREFIX) -> str:
+    return f"{kind}{zlib.crc32(os.environb.get(b'TMPDIR', b'').rstrip(b'/') or b'/tmp'):08x}/"
+
+
+def _process_name_prefix(state_dir: Path | None) -> str:
+    directory = f"{zlib.crc32(os.fsencode(os.path.realpath(state_dir))):08x}/" if state_dir else ""
+    return _socket_name_prefix(_PROCESS_PREFIX) + directory
+
+
+def _socket_names(prefix: str) -> list[str]:
+    try:
+        lines = Path("/proc/net/unix").read_text(errors="replace").splitlines()
+    except OSError:
+        return []
+    names = {line.rpartition(" @")[2] for line in lines}
+    return sorted(name for name in names if name.startswith(prefix))
 
 
 def _instances(
     socket_name_prefix: str, is_trusted_user: Callable[[int], bool]
 ) -> Iterator[StandaloneInstance]:
-    try:
-        lines = Path("/proc/net/unix").read_text(errors="replace").splitlines()
-    except OSError:
-        return
-    names = {line.rpartition(" @")[2] for line in lines}
-    for name in sorted(name for name in names if name.startswith(socket_name_prefix)):
+    for name in _socket_names(socket_name_prefix):
         with suppress(OSError, msgspec.DecodeError), socket.socket(socket.AF_UNIX) as connection:
             connection.settimeout(_TIMEOUT_S)
             connection.connect(f"\0{name}")

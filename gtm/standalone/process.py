@@ -32,6 +32,7 @@ from gtm.runtime.waiting import cancel_and_wait, stop_tasks
 from gtm.standalone import ports
 from gtm.standalone.discovery import (
     StandaloneInstance,
+    announce_process,
     instance_at,
     running_instances,
     serve_instance_discovery,
@@ -91,7 +92,7 @@ async def run_standalone(launch: Launch) -> bool:
     Raises GuardRefused if a replacement would end something that the node serves, without `accept_reason`.
     """
     starts_early = is_stopped_node(launch.state_dir)
-    with findable(launch.state_dir), ExitStack() as stack:
+    with findable(launch.state_dir), announce_process(launch.state_dir), ExitStack() as stack:
         if not starts_early:
             stack.enter_context(_load_server(launch.state_dir))
         may_replace = launch.replace and (launch.state_dir / SOCKET_FILE).exists()
