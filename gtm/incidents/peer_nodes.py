@@ -1,11 +1,12 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Incidents of a standalone node's peers: silence, and lasting differences."""
+"""Incidents of a standalone node's peers: silence, and lasting differences. Also the doubts about them."""
 
 from collections.abc import Iterator, Sequence
 
-from gtm.incidents.wording import MAX_NAMED
+from gtm.incidents.wording import MAX_NAMED, abbreviate_names
 from gtm.model.incident import Incident, IncidentSeverity
 from gtm.model.name_servers import NodeStatus
+from gtm.model.problem import Problem
 
 _DEPENDS = "A client's answer depends on the name server that it asks."
 _EFFECT_AND_NEXT_STEP = {
@@ -55,3 +56,16 @@ def peer_incidents(nodes: Sequence[NodeStatus]) -> Iterator[Incident]:
                     reaction="Each node keeps serving its own configuration.",
                     next_step=next_step,
                 )
+
+
+def peer_problems(nodes: Sequence[NodeStatus]) -> Iterator[Problem]:
+    """Yield each reason why a peer might not answer or fail over as this node does."""
+    for incident in peer_incidents(nodes):
+        yield Problem(incident.summary, incident.next_step, kind="peers")
+    for node in nodes:
+        if node.state == "connecting":
+            message = f"peer {node.name} is not responding"
+            yield Problem(message, "Check that gtm runs on that node.", kind="peers")
+        if names := node.notable_incidents:
+            message = f"peer {node.name} has the incident{'s' if names[1:] else ''} {abbreviate_names(names)}"
+            yield Problem(message, "Run `gtm status` on that node.", kind="peers")

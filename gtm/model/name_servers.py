@@ -54,6 +54,8 @@ class NodeStatus(msgspec.Struct, frozen=True, kw_only=True):
     """The lasting differences."""
     open_incidents: int | None = None
     """How many incidents a peer has. Null for the responding node, and while the peer does not respond."""
+    notable_incidents: tuple[str, ...] = ()
+    """The IDs of a peer's incidents that are critical, or that the responding node does not have."""
 
 
 DisagreementCause = Literal["failback", "checks", "failed-address", "unknown"]

@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: Apache-2.0
-"""Makes a change of overrides on this node, and then on the peers of `gtm up`."""
+"""Repeats this node's changes of overrides on the peers of `gtm up`, and limits its verdicts by them."""
 
 from collections.abc import Awaitable, Sequence
 
@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from gtm.control.api_backend import ApiBackend
 from gtm.control.safety.change import Change
 from gtm.control.writes.transactions import Actor
+from gtm.incidents.peer_nodes import peer_problems
 from gtm.model.errors import NotSaved
 from gtm.model.forecast_verdict import ForecastResult, ForecastVerdict
 from gtm.model.forwarded_changes import OverrideSelector, PeerOutcome
@@ -23,6 +24,22 @@ async def dry_run_on_peers(
     """Return the `peers` field of a dry run's response, if there are peers."""
     peers = manager.peers()
     return tuple(await peers.change_overrides(None, change, removed_ids, selectors)) if peers else UNSET
+
+
+async def current_peer_problems(manager: ApiBackend) -> tuple[str, ...]:
+    """Ask the peers, unless one is known not to respond, because that one would delay every verdict."""
+    if (peers := manager.peers()) is None:
+        return ()
+    nodes = manager.quorum_facts().nodes
+    if not any(node.error for node in nodes):
+        nodes = await peers.compare_now()
+    return tuple(problem.message for problem in peer_problems(nodes))
+
+
+def unreachable_peers(manager: ApiBackend) -> list[PeerOutcome]:
+    """Return the outcome of a change on each peer whose latest request failed."""
+    nodes = manager.quorum_facts().nodes if manager.peers() else ()
+    return [PeerOutcome(node.address, node.error) for node in nodes if node.error]
 
 
 def with_missed_peers(verdict: ForecastVerdict, outcomes: Sequence[PeerOutcome]) -> ForecastVerdict:

@@ -8,7 +8,9 @@ from dataclasses import replace
 from msgspec import structs
 
 from gtm.api.adapter import Routes, service_in_path
+from gtm.api.handlers._forwarding import current_peer_problems
 from gtm.api.roles import Caller, Role, namespace_error
+from gtm.control.api_backend import ApiBackend
 from gtm.control.hook_orders import HookOrders
 from gtm.control.manager import Manager
 from gtm.control.views.outage import etcd_members_of, outage_checks_of
@@ -27,7 +29,7 @@ routes = Routes()
 
 
 @routes.get("recovery")
-async def status(manager: Manager, caller: Caller) -> RecoveryStatus:
+async def status(manager: ApiBackend, caller: Caller) -> RecoveryStatus:
     """Show whether each site can be lost, and whether each recovery plan is ready.
 
     Only the operators of a plan's namespace get the reasons that its checks printed.
@@ -35,7 +37,8 @@ async def status(manager: Manager, caller: Caller) -> RecoveryStatus:
     etcd = await etcd_members_of(manager)
     checks = outage_checks_of(manager)
     failing = [name for name, result in checks.clusters.items() if not result.passed] if checks else []
-    observer = replace(observer_of(manager), failing_clusters=frozenset(failing))
+    peer_problems = await current_peer_problems(manager)
+    observer = replace(observer_of(manager), failing_clusters=frozenset(failing), peer_problems=peer_problems)
     world = manager.world
     report = await asyncio.to_thread(recovery_status, world, manager.plan, observer, etcd, manager.plan_cache)
     plans = await asyncio.gather(*(_detailed(manager, world, plan, caller) for plan in report.plans))

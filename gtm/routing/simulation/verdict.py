@@ -52,13 +52,15 @@ def assess_forecast(
     loses_quorum: bool = False,
     etcd_doubt: str = "",
     control_plane_losses: Sequence[str] = (),
+    peer_doubt: str = "",
 ) -> Assessment:
     """Return the verdict on a forecast that starts from `plan`.
 
     `world` has the demand that the forecast assumes, and `is_current` says whether it follows etcd. `lost`
     names the clusters whose loss is simulated. `rejections` are the safety checks that `action` fails.
     `loses_quorum` says whether etcd would lose its quorum, and `etcd_doubt` why that is unknown.
-    `control_plane_losses` describe the parts of gtm that no site would have left.
+    `control_plane_losses` describe the parts of gtm that no site would have left. `peer_doubt` says why
+    the forecast might not hold for the surviving nodes of `gtm up`.
     """
     over_limit = {load.cluster for load in forecast.loads if load.after > load.limit * LIMIT_TOLERANCE}
     over_limit |= _over_shared_limits(forecast, world, plan, lost)
@@ -77,6 +79,8 @@ def assess_forecast(
             yield ForecastResult.FAILING, f"{_names(over_limit)} would be over the limit"
         if control_plane_losses:
             yield ForecastResult.FAILING, control_plane_losses[0]
+        if peer_doubt:
+            yield ForecastResult.UNKNOWN, peer_doubt
         if silent := _silent_clusters_in_use(forecast, plan, lost):
             yield ForecastResult.UNKNOWN, f"traffic needs {_names(silent)}, whose agent is silent"
         if unchecked := _unchecked_clusters_in_use(forecast, world, plan, lost):

@@ -19,6 +19,7 @@ from gtm.standalone.peers._summary import (
     NodeSummary,
     differences,
     key_uses,
+    notable_incidents,
     override_effects,
     resource_digests,
 )
@@ -71,6 +72,7 @@ class PeerHistory:
             error=reply.error,
             differences=lasting,
             open_incidents=reply.value.open_incidents if reply.value else None,
+            notable_incidents=notable_incidents(own, reply.value) if reply.value else (),
         )
 
     @property
@@ -149,13 +151,15 @@ class NodeMonitor:
         if world.documents is not documents:
             digests = await asyncio.to_thread(resource_digests, world)
             self._digests = world.documents, digests
+        incidents = self._manager.incident_tracker.latest
         return NodeSummary(
             dns=self._own.dns,
             addresses=frozenset(own_addresses(table, [each.pair for each in self._listeners])),
             resources=digests,
             overrides=override_effects(world),
             keys=key_uses(table) if table else {},
-            open_incidents=len(self._manager.incident_tracker.latest),
+            open_incidents=len(incidents),
+            incidents={incident.id: incident.severity.value for incident in incidents},
         )
 
 

@@ -17,9 +17,13 @@ from gtm.dns.protocol.name import name_to_text
 from gtm.health.overrides import is_unexpired
 from gtm.model.document import Document, Witness
 from gtm.model.identity_cache import cached_by_identity
+from gtm.model.incident import IncidentSeverity
 from gtm.model.name_servers import NodeDifference
 from gtm.model.override import DRILL_PREFIX, Override
 from gtm.model.world import World
+
+UNNAMED_INCIDENT = "(unnamed)"
+"""Stands for the incidents of a peer that only counts them."""
 
 
 class NodeSummary(msgspec.Struct, frozen=True, kw_only=True):
@@ -34,6 +38,8 @@ class NodeSummary(msgspec.Struct, frozen=True, kw_only=True):
     keys: dict[str, KeyUse] = {}
     """By zone."""
     open_incidents: int | None = None
+    incidents: dict[str, str] = {}
+    """The severity of each open incident, by ID. 0.9.0 sends only the count."""
 
 
 def resource_digests(world: World) -> dict[str, str]:
@@ -76,6 +82,17 @@ def key_uses(table: AnswerTable) -> dict[str, KeyUse]:
             signs_data=frozenset(key_digest(each.dnskey) for each in signing if each.data),
         )
     return uses
+
+
+def notable_incidents(own: NodeSummary, peer: NodeSummary) -> tuple[str, ...]:
+    """Return the IDs of the peer's incidents, except the warnings that this node has too."""
+    if peer.open_incidents and not peer.incidents:
+        return (UNNAMED_INCIDENT,)
+    return tuple(
+        name
+        for name, severity in sorted(peer.incidents.items())
+        if severity == IncidentSeverity.CRITICAL or name not in own.incidents
+    )
 
 
 def differences(own: NodeSummary, peer: NodeSummary) -> Iterator[NodeDifference]:

@@ -112,6 +112,47 @@ async def test_status_counts_an_incident_that_only_the_peer_has(tmp_path):
         assert f"No incidents on this node. Run `gtm status` on {NODE_B}" in ran.out
 
 
+async def test_no_loss_is_called_safe_unless_the_peer_would_fail_over_too(tmp_path):
+    port, sites = free_port(), {EU: Site(), US: Site()}
+    first, second = nodes = node_pair(tmp_path, resources(services=["www"], check_port=port))
+    make_peers(nodes)
+
+    async def output(*words):
+        ran = await first.gtm(*words)
+        return ran.code, " ".join(ran.out.split())
+
+    async def until_recovery_status(expected):
+        async def shows():
+            return expected in (await output("recovery", "status"))[1]
+
+        await until_answered(shows, pause_s=0.5)
+
+    async def assert_unknown(reason):
+        code, text = await output("recovery", "status")
+        assert (code, "Can we lose eu now? unknown" in text, reason in text) == (1, True, True), text
+        verdict = (await first.gtm("whatif", "--without", "eu", "-o", "json")).json()["verdict"]
+        assert (verdict["result"], reason in verdict["summary"]) == ("unknown", True), verdict
+        for words in (["whatif", "--each"], ["doctor"]):
+            code, text = await output(*words)
+            assert (code, reason in text) == (1, True), text
+
+    async with AsyncExitStack() as stack:
+        for address, site in sites.items():
+            await stack.enter_async_context(site.running(address, port))
+        await stack.enter_async_context(first.running())
+        await assert_unknown(f"peer {NODE_B}")
+        assert "No incidents\n" not in (await first.gtm("status")).out
+        assert "the change would miss peer" in (await output("whatif", "--drain", "eu"))[1]
+        async with second.running():
+            await until_recovery_status("Can we lose eu now? yes")
+            second.file.write_text("kind: [")
+            await until_recovery_status("has the incident")
+            await assert_unknown(f"peer {NODE_B} has the incident")
+            second.file.write_text(first.file.read_text())
+            await until_recovery_status("Can we lose eu now? yes")
+        await assert_unknown(f"peer {NODE_B} is ")  # not responding, and then silent
+
+
 async def test_each_nodes_notification_has_its_sender_and_the_checks_error(tmp_path):
     port, sites = free_port(), {EU: Site(), US: Site()}
     nodes = node_pair(tmp_path, resources(services=["www"], check_port=port))

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from gtm.dns.dnssec.key_use import KeyUse
 from gtm.incidents.control_plane import process_incidents
 from gtm.incidents.facts import LocalProcessHealth
-from gtm.incidents.peer_nodes import peer_incidents
+from gtm.incidents.peer_nodes import peer_incidents, peer_problems
 from gtm.model.name_servers import NodeStatus
 from gtm.model.override import Action, Override
 from gtm.model.problem import Problem
@@ -134,3 +134,24 @@ def test_name_servers_that_differ_in_a_manual_failback_get_the_failback_command(
     assert "writes" not in with_peer
     assert "singleActive" not in with_peer
     assert "may take writes" in incident(manual | {"singleActive": "manual"}, peer)
+
+
+def problems(own, peer):
+    history = PeerHistory("192.0.2.54:5379")
+    history.record(own, PeerReply("192.0.2.54:5379", "ns2", peer, "" if peer else "is down"), 0)
+    return [problem.message for problem in peer_problems([history.status])]
+
+
+def test_a_peers_incident_is_a_problem_unless_it_is_a_warning_on_both_nodes():
+    def having(**incidents):
+        return NodeSummary(open_incidents=len(incidents), incidents=incidents)
+
+    own = having(shared="warning")
+    assert problems(own, own) == problems(own, having()) == []
+    assert problems(own, having(other="warning")) == ["peer ns2 has the incident other"]
+    assert problems(own, having(shared="critical")) == ["peer ns2 has the incident shared"]
+    assert problems(own, NodeSummary(open_incidents=1)) == ["peer ns2 has the incident (unnamed)"]
+
+
+def test_a_peer_is_a_problem_from_its_first_missed_reply():
+    assert problems(NodeSummary(), None) == ["peer ns2 is not responding"]

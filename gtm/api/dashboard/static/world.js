@@ -36,7 +36,7 @@ export function view({ status, data, mayAct, width, grey, frozen, overdue, now }
     : `Stored health is ${duration(status.state_age_s)} old${active.some((cluster) => cluster.own_checks) ? ` · ${status.name} reaches ${reached} of ${active.length} clusters` : ""}`;
   return [
     grey ? h("div", { class: "lead" }, h("h1", { tabindex: "-1" }, "The current state is unknown"), h("p", { class: "quiet" }, "The last known state follows.")) : h("div", { class: "lead" },
-      h("h1", { tabindex: "-1" }, headline(status.incidents), status.nodes?.some((node) => node.open_incidents) ? " on this node" : ""),
+      h("h1", { tabindex: "-1" }, headline(status.incidents), status.nodes?.slice(1).some((node) => node.open_incidents !== 0) ? " on this node" : ""),
       h("p", { class: "quiet" }, `${health} · ${status.services} ${status.services === 1 ? "service" : "services"}`, total && status.etcd_connected ? ` · ${number(total)} requests/s of demand (smoothed${active.some(isSilent) ? ", without silent clusters" : ""})` : "",
         status.settled ? "" : " · changes in progress")),
     incidentList(status.incidents, now),

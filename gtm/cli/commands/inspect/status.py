@@ -56,6 +56,8 @@ _COLOURS = {"FRESH": "green", "STALE": "yellow", "LOST": "red"}
 async def status(access: ApiAccess, watch: WatchOption = False, output: OutputOption = Output.TABLE) -> None:
     """Show incidents, activity, clusters and gateways. Exits with 1 if an incident is active.
 
+    With `gtm up`, only this node's incidents set the exit code, so run the command on each peer too.
+
     With --watch, the table is redrawn on every change. A pipe gets one line per change, and -o json prints
     each state.
 
@@ -121,7 +123,8 @@ def _print_status(fleet_status: Status, console: Console) -> None:
 def _print_incidents(fleet_status: Status, console: Console) -> None:
     """Print what is wrong, what gtm did and what to do."""
     if not fleet_status.alarms:
-        if peers := [node.name for node in fleet_status.nodes or () if node.open_incidents]:
+        # A peer that does not respond has no count.
+        if peers := [node.name for node in (fleet_status.nodes or ())[1:] if node.open_incidents != 0]:
             text = f"No incidents on this node. Run `gtm status` on {', '.join(peers)} for those there."
             console.print(Text(text, style="yellow"))
         else:

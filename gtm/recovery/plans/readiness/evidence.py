@@ -28,6 +28,8 @@ class Observer:
     """Whether its state follows etcd."""
     failing_clusters: frozenset[str] = frozenset()
     """The clusters that fail its own health checks while etcd is unreachable."""
+    peer_problems: tuple[str, ...] = ()
+    """Why the peers of `gtm up` might not answer or fail over as it does."""
 
 
 ANY_OBSERVER = Observer()

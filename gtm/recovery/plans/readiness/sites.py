@@ -4,6 +4,9 @@
 Invariant: a site is ready only if the forecast of its loss is neither failing nor unknown. The forecast is
 that of `gtm whatif`, but assumes that the operator has run the printed commands. A loss that leaves no
 manager, DNS node or current etcd member fails both.
+
+A `gtm up` node forecasts from its own state, and does not know at which site any node runs. So both answers
+are at best unknown while a peer might be missing, or might decide differently.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -101,6 +104,7 @@ def recovery_status(
             loss = apply_loss(world, planned, lost, LossVerdict())  # The commands close every gap.
             _, assessment = forecast_loss(baseline(), world, loss, plans, lost, is_current=True)
             findings = [*_forecast_findings(assessment, lost), *findings]
+        findings += [(Readiness.UNKNOWN, doubt) for doubt in map(_peer_doubt, observer.peer_problems)]
         sites.append(
             SiteReadiness(
                 site=site,
@@ -119,6 +123,10 @@ def _forecast_findings(assessment: Assessment, lost: set[str]) -> Iterator[Findi
     if state := _STATE_OF_RESULT.get(assessment.verdict.result):
         options = " ".join(f"--without {name}" for name in sorted(lost))
         yield state, f"{assessment.cause}; see `gtm whatif {options}`"
+
+
+def _peer_doubt(problem: str) -> str:
+    return f"the loss may leave no name server that fails over, because {problem}"
 
 
 def _first_reasons(findings: list[Finding]) -> tuple[str, ...]:
@@ -189,6 +197,7 @@ def forecast_loss(
     *,
     is_current: bool,
     has_etcd: bool = False,
+    peer_problems: Sequence[str] = (),
     drained: Collection[str] = (),
     rejections: Sequence[str] = (),
 ) -> tuple[Outlook, Assessment]:
@@ -221,6 +230,7 @@ def forecast_loss(
         loses_quorum=loss.verdict.etcd.keeps_quorum is False,
         etcd_doubt=loss.verdict.etcd.doubt if lost else "",
         control_plane_losses=_control_plane_losses(world, loss, lost) if has_etcd else (),
+        peer_doubt=_peer_doubt(peer_problems[0]) if lost and peer_problems else "",
     )
     return replace(outlook, verdict=assessment.verdict), assessment
 
