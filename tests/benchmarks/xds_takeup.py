@@ -6,9 +6,7 @@
 Each service is in 30 % of the clusters. One cluster's assignment, with its endpoints and keys, is rolled out
 to one Envoy with one worker. The measurement ends when the Envoy has acknowledged everything. Memory is
 the peak resident size. `--direct` omits the peer pools, as for an Envoy without internal listeners.
-
-With `--direct`, which omits the shared peer pools, 100 clusters took 1,065 MiB instead of 364 MiB, and 2.6
-times the CPU time.
+With 100 clusters, that takes about three times the memory and the CPU time.
 """
 
 import argparse
