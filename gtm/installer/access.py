@@ -28,7 +28,8 @@ async def check_each[Result](
 
 
 def combined_error(failures: Collection[ConfigError | InstallError]) -> ConfigError | InstallError:
-    lines = [*sorted({str(failure) for failure in failures}), "Nothing was changed."]
+    texts = [*sorted({str(failure) for failure in failures}), "Nothing was changed."]
+    lines = [line for text in texts for line in text.splitlines()]
     if any(isinstance(failure, ConfigError) for failure in failures):
         return ConfigError(lines)
     return InstallError("\n".join(lines))
@@ -58,7 +59,7 @@ async def _check_kubeconfig_context(cluster: ClusterClient) -> None:
     try:
         config = json.loads(await cluster.kubectl("config", "view", "--output=json"))
     except CommandFailed as error:
-        raise ConfigError([f"{prefix}: cannot read the kubeconfig: {error.stderr}"]) from None
+        raise ConfigError(f"{prefix}: cannot read the kubeconfig: {error.stderr}".splitlines()) from None
     contexts = {entry["name"]: entry["context"] for entry in config.get("contexts") or ()}
     name = cluster.spec.context or config.get("current-context")
     if name not in contexts:

@@ -34,7 +34,7 @@ async def preview_manifests(fleet: FleetFile, cluster: ClusterClient) -> list[Ma
                 "template", release.name, str(release.chart_path), *flags, stdin=encoded
             )
         except CommandFailed as error:
-            raise ConfigError([f"{prefix}: {error.stderr}"]) from None
+            raise ConfigError(f"{prefix}: {error.stderr}".splitlines()) from None
         manifests += filter(None, yaml.load_all(output, _LOADER))
     return manifests
 

@@ -144,7 +144,7 @@ async def parse_set_flag(flag_name_for_errors: str, key_value_pairs: str) -> Hel
                 ["helm", "template", directory, f"--set={key_value_pairs}"], flag_name_for_errors
             )
         except CommandFailed as error:
-            raise ConfigError([f"{flag_name_for_errors}: {error.stderr}"]) from None
+            raise ConfigError(f"{flag_name_for_errors}: {error.stderr}".splitlines()) from None
     return dict(yaml.safe_load(output)["values"])
 
 

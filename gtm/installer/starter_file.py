@@ -41,7 +41,7 @@ async def discover_clusters(kube_contexts: Sequence[str], warn: Progress) -> lis
             await run_program(["kubectl", "config", "view", "--output=json"], "kubectl config")
         )
     except CommandFailed as error:
-        raise ConfigError([f"cannot read the kubeconfig: {error.stderr}"]) from None
+        raise ConfigError(f"cannot read the kubeconfig: {error.stderr}".splitlines()) from None
     known = [entry["name"] for entry in config.get("contexts") or ()]
     if not known:
         raise ConfigError(
