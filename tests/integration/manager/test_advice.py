@@ -54,8 +54,8 @@ TESTED_ELSEWHERE = {
     "takeover-conflict",
 }
 """Their commands operate on etcd's members, so tests/disaster runs them."""
-WITHOUT_COMMAND = {"etcd-space", "etcd-auth-disabled", "process-fault", "capacity-forecast"}
-"""The search of the source finds these only because other incidents of their module have a command."""
+WITHOUT_COMMAND = {"peer-differs", "etcd-space", "etcd-auth-disabled", "process-fault", "capacity-forecast"}
+"""The search of the source finds these only because another text of their module has a command."""
 COMMAND = re.compile(r"`gtm (?!apply`)([^`]+)`")
 """A bare `gtm apply` is no complete command, because only the user has the file."""
 READ_ONLY = (
