@@ -182,7 +182,7 @@ def _missing_incident(world: World, plan: RoutingPlan, rows: Sequence[Certificat
         reaction = f"A silent agent moves no traffic. If clients fail, run `gtm drain {cluster}`."
     elif is_unreported:
         reaction = (
-            "The agent still reports the certificate as valid, so no traffic moves. Check its log and the "
+            "The agent still reports the certificate as valid, so DNS is unchanged. Check its log and the "
             f"clocks. If clients fail, run `gtm drain {cluster}`."
         )
     elif waiting := _waiting_for_failback(plan, rows[0]):
